@@ -11,13 +11,14 @@ pub(crate) mod listen;
 mod local;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::str::FromStr;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::endpoint::Endpoint;
 use crate::id::{Pid, list};
 use crate::key::PublicKey;
 use address::{Address, Port};
@@ -25,7 +26,6 @@ use claims::Claims;
 use error::Place;
 use fields::{fields, pid_of};
 
-pub(crate) use address::name_and_port;
 pub use builder::{ConfigBuilder, ServerEntry};
 pub use error::ConfigError;
 
@@ -91,6 +91,8 @@ pub struct Config {
 /// The configuration of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Member {
+    endpoint: Endpoint,
+    /// The text of `endpoint`.
     url: String,
     listen: Option<SocketAddr>,
     public_keys: Vec<PublicKey>,
@@ -146,8 +148,14 @@ impl Config {
         crate::open_files::raise_limit();
         let ports = local::free_ports(servers.max(1));
         let member = |port| {
-            let url = format!("tcp://127.0.0.1:{port}");
-            Member { url, listen: None, public_keys: Vec::new(), info: None }
+            let endpoint = Endpoint::from(SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+            Member {
+                url: endpoint.to_string(),
+                endpoint,
+                listen: None,
+                public_keys: Vec::new(),
+                info: None,
+            }
         };
         let members: BTreeMap<_, _> =
             (1..).map(Pid::new).zip(ports.into_iter().map(member)).collect();
@@ -187,12 +195,15 @@ impl Config {
         self.members.get(&pid)?.listen
     }
 
+    /// Returns the [`url`](Self::url) of a server in parsed form.
+    pub(crate) fn endpoint(&self, pid: Pid) -> Option<&Endpoint> {
+        self.members.get(&pid).map(|member| &member.endpoint)
+    }
+
     /// Returns where a server listens: its field `listen`, or else an address derived from its url.
-    /// `tcp://*:PORT` stands for all addresses of its machine.
-    pub(crate) fn endpoint(&self, pid: Pid) -> Option<String> {
+    pub(crate) fn listen_endpoint(&self, pid: Pid) -> Option<Endpoint> {
         let member = self.members.get(&pid)?;
-        let listen = member.listen.map(|address| format!("tcp://{address}"));
-        Some(listen.unwrap_or_else(|| listen::of_url(&member.url)))
+        Some(member.listen.map_or_else(|| listen::of_url(&member.endpoint), Endpoint::from))
     }
 
     /// Returns the public key of a server. During a key rotation, this is the first of its
@@ -291,8 +302,9 @@ impl Config {
         let info: Option<Value> = info.parse("any JSON")?;
 
         claims.claim_pid(pid, pid_field)?;
-        let Address { url, wrapped } =
+        let Address { endpoint, wrapped } =
             listed.parse().map_err(|reason| url_field.error(format!("is {listed:?}: {reason}")))?;
+        let url = endpoint.to_string();
         claims.claim_url(pid, url_field, &listed, &url)?;
         let listen = listen::from_field(listen)?;
         let public_keys = keys::from_field(key, place)?;
@@ -306,7 +318,7 @@ impl Config {
                  to {port}"
             ));
         }
-        self.members.insert(pid, Member { url, listen, public_keys, info });
+        self.members.insert(pid, Member { endpoint, url, listen, public_keys, info });
         Ok(())
     }
 
@@ -323,6 +335,14 @@ impl Config {
              servers or to none",
             list(&without)
         )))
+    }
+}
+
+#[cfg(test)]
+impl Endpoint {
+    /// Parses a valid url.
+    pub(crate) fn parse(url: &str) -> Self {
+        url.parse::<Address>().unwrap().endpoint
     }
 }
 

@@ -34,6 +34,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
@@ -64,7 +65,7 @@ pub(crate) type SumBody = fn(&[u8]) -> u32;
 pub(crate) trait Dialer: Send + Sync {
     /// Returns an outlet, which sends frames to the peer at `url`. It does not connect until its
     /// `connect` method is called.
-    fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet>;
+    fn outlet(&self, peer: Pid, url: &Endpoint, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet>;
 }
 
 /// Connects to one peer, and sends frames to it. The [`Connector`] decides when to connect.

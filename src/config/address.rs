@@ -4,13 +4,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use crate::endpoint::{Endpoint, Host};
+
 /// The longest path of a Unix socket on Linux, in bytes. `sun_path` holds one more byte, the final
 /// NUL.
 const MAX_PATH_BYTES: usize = 107;
 
-/// The address of a server. Two spellings of the same address yield the same `url`.
+/// The address of a server. Two spellings of the same address yield the same `endpoint`.
 pub(super) struct Address {
-    pub(super) url: String,
+    pub(super) endpoint: Endpoint,
     /// The configured port, if it is above 65535. Such a port is taken modulo 65536, as in libzmq.
     pub(super) wrapped: Option<Port>,
 }
@@ -83,23 +85,15 @@ pub(super) enum UrlError {
     PathTooLong { length: usize },
 }
 
-/// Returns the host name and the port of a normalized url, or `None` if it has a numeric address or
-/// a path instead.
-pub(crate) fn name_and_port(url: &str) -> Option<(&str, &str)> {
-    let (host, port) = url.strip_prefix("tcp://")?.rsplit_once(':')?;
-    let is_numeric = host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok();
-    (!is_numeric).then_some((host, port))
-}
-
 fn tcp(authority: &str) -> Result<Address, UrlError> {
     let (host, port) = split_port(authority)?;
     let Port { listed, port } = wrap_port(port)?;
     let wrapped = (listed != u64::from(port)).then_some(Port { listed, port });
-    Ok(Address { url: format!("tcp://{host}:{port}"), wrapped })
+    Ok(Address { endpoint: Endpoint::Tcp { host, port }, wrapped })
 }
 
 /// Returns the normalized host, and the port as text, which is not checked.
-fn split_port(authority: &str) -> Result<(String, &str), UrlError> {
+fn split_port(authority: &str) -> Result<(Host, &str), UrlError> {
     if let Some(bracketed) = authority.strip_prefix('[') {
         let (host, rest) = bracketed.split_once(']').ok_or(UrlError::InvalidIpv6)?;
         let port = rest.strip_prefix(':').ok_or(UrlError::NoPort)?;
@@ -132,7 +126,7 @@ fn wrap_port(text: &str) -> Result<Port, UrlError> {
     Ok(Port { listed, port })
 }
 
-fn ipv6_host(text: &str) -> Result<String, UrlError> {
+fn ipv6_host(text: &str) -> Result<Host, UrlError> {
     let (address, zone) = match text.split_once('%') {
         Some((address, zone)) => (address, Some(zone)),
         None => (text, None),
@@ -141,13 +135,13 @@ fn ipv6_host(text: &str) -> Result<String, UrlError> {
     reject_wildcard(address.to_canonical(), text)?;
     match zone {
         None if address.is_unicast_link_local() => Err(UrlError::NoInterface),
-        None => Ok(format!("[{address}]")),
-        Some(zone) if is_name(zone) => Ok(format!("[{address}%{zone}]")),
+        None => Ok(Host::Ipv6 { address, zone: None }),
+        Some(zone) if is_name(zone) => Ok(Host::Ipv6 { address, zone: Some(zone.to_owned()) }),
         Some(_) => Err(UrlError::InvalidIpv6),
     }
 }
 
-fn name_or_ipv4_host(text: &str) -> Result<String, UrlError> {
+fn name_or_ipv4_host(text: &str) -> Result<Host, UrlError> {
     if text.is_empty() {
         return Err(UrlError::NoHost);
     }
@@ -165,8 +159,9 @@ fn name_or_ipv4_host(text: &str) -> Result<String, UrlError> {
         let invalid = |_| UrlError::InvalidIpv4 { host: text.to_owned() };
         let address: Ipv4Addr = text.parse().map_err(invalid)?;
         reject_wildcard(address.into(), text)?;
+        return Ok(Host::Ipv4(address));
     }
-    Ok(text.to_ascii_lowercase())
+    Ok(Host::Name(text.to_ascii_lowercase()))
 }
 
 fn reject_wildcard(address: IpAddr, host: &str) -> Result<(), UrlError> {
@@ -201,5 +196,5 @@ fn ipc(path: &str) -> Result<Address, UrlError> {
     if length > MAX_PATH_BYTES {
         return Err(UrlError::PathTooLong { length });
     }
-    Ok(Address { url: format!("ipc://{}", path.display()), wrapped: None })
+    Ok(Address { endpoint: Endpoint::Ipc { path: path.display().to_string() }, wrapped: None })
 }

@@ -1,11 +1,11 @@
 //! Determines the address on which a server listens. It can differ from the url that its peers
 //! connect to.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
-use super::address::name_and_port;
 use super::error::ConfigError;
 use super::fields::Field;
+use crate::endpoint::{Endpoint, Host};
 
 /// The expected value of the field `listen`, for error messages.
 pub(crate) const WANTED: &str = "an address of the server's machine with a port, such as \
@@ -39,12 +39,10 @@ pub(crate) fn parse(text: &str) -> Option<SocketAddr> {
 /// may resolve to 127.0.1.1 (Debian), to a router's address, or to an address that changes. A
 /// server with a host name therefore listens on all addresses, or only on `127.0.0.1` if the name
 /// is `localhost`.
-pub(super) fn of_url(url: &str) -> String {
-    match name_and_port(url) {
-        Some(("localhost", port)) => format!("tcp://127.0.0.1:{port}"),
-        Some((_, port)) => format!("tcp://*:{port}"),
-        None => url.to_owned(),
-    }
+pub(super) fn of_url(url: &Endpoint) -> Endpoint {
+    let Endpoint::Tcp { host: Host::Name(name), port } = url else { return url.clone() };
+    let host = if name == "localhost" { Host::Ipv4(Ipv4Addr::LOCALHOST) } else { Host::All };
+    Endpoint::Tcp { host, port: *port }
 }
 
 #[cfg(test)]
@@ -53,14 +51,14 @@ mod tests {
 
     #[test]
     fn a_server_with_a_host_name_listens_on_all_addresses() {
-        for (url, endpoint) in [
+        for (url, expected) in [
             ("tcp://db-1.example:4001", "tcp://*:4001"),
             ("tcp://localhost:4001", "tcp://127.0.0.1:4001"),
             ("tcp://10.0.0.1:4001", "tcp://10.0.0.1:4001"),
             ("tcp://[fe80::1%eth0]:4001", "tcp://[fe80::1%eth0]:4001"),
             ("ipc:///run/db:1", "ipc:///run/db:1"),
         ] {
-            assert_eq!(of_url(url), endpoint);
+            assert_eq!(of_url(&Endpoint::parse(url)).to_string(), expected);
         }
     }
 }

@@ -16,7 +16,7 @@ const SILENT: &[Condition] = &[Condition::NeverAnswered, Condition::Down];
 #[track_caller]
 fn check(url: &str, conditions: &[Condition], attempt: Result<(), ConnectionFailure>, end: &str) {
     let mut clues = Clues::new();
-    clues.set_url(url);
+    clues.set_url(&Endpoint::parse(url));
     clues.note_attempt(attempt, None, at(1));
     for condition in conditions {
         let text = clues.diagnose(PEER, *condition, None, at(1)).to_string();
@@ -26,14 +26,17 @@ fn check(url: &str, conditions: &[Condition], attempt: Result<(), ConnectionFail
 
 #[test]
 fn an_unfinished_first_attempt_suggests_a_slow_name_server_only_for_a_host_name() {
-    let diagnose = |url| {
+    let diagnose = |url: &Endpoint| {
         let mut clues = Clues::new();
         clues.set_url(url);
         clues.diagnose(PEER, Condition::NeverAnswered, None, at(5_000)).to_string()
     };
-    assert!(diagnose(TCP).ends_with("has not ended yet, so a name server (DNS) may be slow"));
+    assert!(
+        diagnose(&Endpoint::parse(TCP))
+            .ends_with("has not ended yet, so a name server (DNS) may be slow")
+    );
     for url in ["tcp://10.0.0.2:4001", "tcp://[fe80::2%eth0]:4001", UNIX] {
-        assert!(diagnose(url).ends_with("has not ended yet"), "{url}");
+        assert!(diagnose(&Endpoint::parse(url)).ends_with("has not ended yet"), "{url}");
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Only [`Relay::run`] reads the clock, so the simulation can call its steps in virtual time.
 
-mod endpoint;
+mod carrier;
 mod inbox;
 #[cfg(test)]
 mod inspect;
@@ -16,7 +16,7 @@ use std::{io, panic};
 
 use crossbeam_channel::{Receiver, RecvError, Select, Sender, TryRecvError, bounded};
 
-pub(super) use self::endpoint::Endpoint;
+pub(super) use self::carrier::Carrier;
 use self::inbox::Inbox;
 use self::queued_credits::QueuedCredits;
 use crate::event::{Event, ReturnReason};
@@ -161,7 +161,7 @@ impl Relay<Server> {
     }
 }
 
-impl<S: Endpoint> Relay<S> {
+impl<S: Carrier> Relay<S> {
     pub(super) fn new(
         protocol: Protocol,
         server: S,

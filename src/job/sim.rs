@@ -7,8 +7,8 @@
 //!
 //! Each run depends only on its seed: see [`harness::seeds`].
 
+mod carrier;
 mod closure;
-mod endpoint;
 mod network;
 mod process;
 mod scenario;

@@ -8,18 +8,18 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::StartError;
+use crate::endpoint::{Endpoint, Host};
 
 /// Fails if `endpoint` is `tcp://*:PORT`, and the machine has a public address or may have one.
 /// A wildcard in `listen` passes, because its endpoint is `tcp://[::]:PORT` or `tcp://0.0.0.0:PORT`.
-pub(super) fn check(endpoint: &str) -> Result<(), StartError> {
-    let port = endpoint.strip_prefix("tcp://*:").and_then(|port| port.parse().ok());
-    let Some(port) = port else { return Ok(()) };
+pub(super) fn check(endpoint: &Endpoint) -> Result<(), StartError> {
+    let Endpoint::Tcp { host: Host::All, port } = *endpoint else { return Ok(()) };
     let interfaces = if_addrs::get_if_addrs().map_err(|error| {
         let message = format!(
             "cannot check whether this machine has a public address ({error}): set the field \
              `listen`"
         );
-        StartError::Bind { url: endpoint.to_owned(), source: io::Error::other(message) }
+        StartError::bind(endpoint, io::Error::other(message))
     })?;
     match interfaces.iter().map(if_addrs::Interface::ip).find(|ip| is_public(*ip)) {
         Some(ip) => Err(StartError::PublicAddress { address: SocketAddr::new(ip, port) }),

@@ -9,6 +9,7 @@ use crossbeam_channel::{Sender, bounded};
 
 pub use self::error::ReconfigureError;
 use crate::config::Config;
+use crate::endpoint::Endpoint;
 use crate::id::{Pid, list};
 use crate::key::{Keyring, SecretKey};
 use crate::server::StartError;
@@ -57,7 +58,7 @@ pub(super) struct Current {
     pub(super) config: Config,
     pub(super) secret: Option<SecretKey>,
     /// Where the server listens. This never changes.
-    pub(super) endpoint: String,
+    pub(super) endpoint: Endpoint,
     /// Whether `endpoint` comes from the configuration. `false` if
     /// [`Builder::listen`](crate::Builder::listen) has overridden it.
     pub(super) follows_config: bool,
@@ -127,11 +128,12 @@ impl Membership {
         secret: Option<&SecretKey>,
     ) -> Result<(), ReconfigureError> {
         let pid = self.own;
-        let Some(listed) = config.endpoint(pid) else {
+        let Some(listed) = config.listen_endpoint(pid) else {
             return Err(ReconfigureError::NotListed { pid, listed: config.pids().to_vec() });
         };
         if before.follows_config && listed != before.endpoint {
-            let current = before.endpoint.clone();
+            let current = before.endpoint.to_string();
+            let listed = listed.to_string();
             return Err(ReconfigureError::OtherUrl { pid, current, listed });
         }
         if config.cluster() != before.config.cluster() {
@@ -185,17 +187,19 @@ impl Membership {
         counters.list(&all);
         counters.set_urls(new);
 
-        let outlet = |pid| self.dialer.outlet(pid, new.url(pid).unwrap_or_default(), keys.as_ref());
+        let outlet = |pid| Some(self.dialer.outlet(pid, new.endpoint(pid)?, keys.as_ref()));
         let mut senders = Vec::new();
         let mut receivers = Vec::new();
         for &pid in &changes.added {
-            senders.push(PeerSender::new(&self.shared, pid, outlet(pid), now));
+            let Some(outlet) = outlet(pid) else { continue };
+            senders.push(PeerSender::new(&self.shared, pid, outlet, now));
             receivers.push(PeerReceiver::new(&self.shared, pid, now));
         }
         let mut rerouted = Vec::new();
         for &pid in &changes.changed {
             if pid != self.own && old.url(pid) != new.url(pid) {
-                rerouted.push((pid, outlet(pid)));
+                let Some(outlet) = outlet(pid) else { continue };
+                rerouted.push((pid, outlet));
             }
         }
 
@@ -265,7 +269,7 @@ mod tests {
     struct Unconnected;
 
     impl Dialer for Unconnected {
-        fn outlet(&self, _: Pid, _: &str, _: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+        fn outlet(&self, _: Pid, _: &Endpoint, _: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
             let (outlet, _departures) = MemoryOutlet::new();
             Box::new(outlet)
         }
@@ -283,7 +287,7 @@ mod tests {
         let [own_key, old_key, new_key] = [(); 3].map(|()| SecretKey::generate().unwrap());
         let old = config(&own_key, &old_key);
         let new = config(&own_key, &new_key);
-        let endpoint = old.endpoint(OWN).unwrap();
+        let endpoint = old.listen_endpoint(OWN).unwrap();
         let secret = Some(own_key);
         let current = Current { config: old.clone(), secret, endpoint, follows_config: true };
         let (server, ..) = assemble(options(), unbounded(), Time::START);

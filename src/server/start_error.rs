@@ -7,6 +7,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::config::listen;
+use crate::endpoint::{Endpoint, Host};
 use crate::id::{Pid, list};
 use crate::key::PublicKey;
 
@@ -35,12 +36,14 @@ pub enum StartError {
         listen: String,
     },
     /// The server cannot listen.
-    #[error("cannot listen on {url}{}", advice(url, .source))]
+    #[error("cannot listen on {url}{advice}")]
     #[non_exhaustive]
     Bind {
         /// Where the server tried to [listen](crate::Config::listen). `tcp://*:PORT` stands for all
         /// addresses of the machine.
         url: String,
+        #[doc(hidden)]
+        advice: &'static str,
         /// The error that the operating system has reported.
         source: io::Error,
     },
@@ -166,35 +169,36 @@ fn listed_for(owner: &Option<Pid>) -> String {
     }
 }
 
-fn advice(url: &str, error: &io::Error) -> &'static str {
-    match error.kind() {
-        io::ErrorKind::AddrInUse if url.starts_with("tcp://*") => {
+impl StartError {
+    pub(super) fn bind(endpoint: &Endpoint, source: io::Error) -> Self {
+        Self::Bind { url: endpoint.to_string(), advice: advice(endpoint, &source), source }
+    }
+}
+
+fn advice(endpoint: &Endpoint, error: &io::Error) -> &'static str {
+    match (error.kind(), endpoint) {
+        (io::ErrorKind::AddrInUse, Endpoint::Tcp { host: Host::All, .. }) => {
             " (another program uses this port at one of the addresses of this machine, and a server \
              whose url has a host name needs all of them: stop that program, or give each server \
              its own address with the field `listen`)"
         }
-        io::ErrorKind::AddrInUse => {
+        (io::ErrorKind::AddrInUse, _) => {
             " (another program uses this address: stop that program, or change the server's url in \
              the configuration of every server)"
         }
-        io::ErrorKind::AddrNotAvailable => {
+        (io::ErrorKind::AddrNotAvailable, _) => {
             " (this machine does not have this address: start the server on the right machine, or \
              correct the url; in a container or behind NAT, set the field `listen` to \
              `0.0.0.0:PORT`)"
         }
-        io::ErrorKind::PermissionDenied if has_privileged_port(url) => {
+        (io::ErrorKind::PermissionDenied, Endpoint::Tcp { port: ..1024, .. }) => {
             " (a port below 1024 needs the capability CAP_NET_BIND_SERVICE: use a higher one)"
         }
-        io::ErrorKind::PermissionDenied if url.starts_with("tcp://") => {
+        (io::ErrorKind::PermissionDenied, Endpoint::Tcp { .. }) => {
             " (a sandbox or a security policy, such as Landlock or SELinux, may forbid it)"
         }
         _ => "",
     }
-}
-
-fn has_privileged_port(url: &str) -> bool {
-    let Some((_, port)) = url.rsplit_once(':') else { return false };
-    port.parse::<u16>().is_ok_and(|port| port < 1024)
 }
 
 #[cfg(test)]
@@ -204,7 +208,9 @@ mod tests {
     #[test]
     fn only_a_low_port_is_blamed_for_a_missing_permission() {
         let denied = io::Error::from(io::ErrorKind::PermissionDenied);
-        assert!(advice("tcp://*:443", &denied).contains("below 1024"));
-        assert!(advice("tcp://[::1]:4001", &denied).contains("sandbox"));
+        assert!(
+            advice(&Endpoint::Tcp { host: Host::All, port: 443 }, &denied).contains("below 1024")
+        );
+        assert!(advice(&Endpoint::parse("tcp://[::1]:4001"), &denied).contains("sandbox"));
     }
 }

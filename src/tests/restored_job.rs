@@ -16,7 +16,7 @@ use crate::{Config, Job};
 #[test]
 fn a_false_acknowledgement_fails_the_job() {
     let config = Config::local(2);
-    let mut peer = zmq::listen(PEER, config.url(PEER).unwrap(), Limits::TEST).unwrap();
+    let mut peer = zmq::listen(PEER, config.endpoint(PEER).unwrap(), Limits::TEST).unwrap();
     let job = Job::new(&config, OWN, [PEER]).timeout(Duration::MAX);
     let job = job.options(|server| server.heartbeat(ms(50)).peer_timeout(ms(200)));
     let run = thread::spawn(move || job.run(|_| Ok(())));
@@ -25,7 +25,7 @@ fn a_false_acknowledgement_fails_the_job() {
     let mut forged = header(1);
     forged.acknowledgement.of = Some(first.unwrap().frame.unwrap().header.incarnation);
     forged.acknowledgement.streams[StreamId::MAILBOX] = Progress::up_to(header(1_000).position);
-    let mut outlet = peer.dialer.outlet(OWN, config.url(OWN).unwrap(), None);
+    let mut outlet = peer.dialer.outlet(OWN, config.endpoint(OWN).unwrap(), None);
     outlet.connect(Timeouts { connect: BOUND, handshake: BOUND });
     peer.notified.recv_timeout(BOUND).unwrap();
     assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));

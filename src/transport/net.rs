@@ -13,7 +13,7 @@ pub(super) mod stream;
 pub(super) mod tcp_options;
 mod waker;
 
-pub(super) use attempt::{Attempt, endpoints};
+pub(super) use attempt::{Attempt, resolve};
 pub(super) use connection::{Candidate, Connection, OpenError, Opener};
 pub(super) use deadline::DeadlineReader;
 pub(super) use held::{Counted, Held};

@@ -26,6 +26,7 @@ use self::inlet::TlsInlet;
 use self::listener::Listener;
 use self::lookup::Lookup;
 use self::watcher::Watcher;
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::Limits;
@@ -43,7 +44,11 @@ const SPARE_SLOTS: usize = 256;
 
 /// Listens on `endpoint`. An incoming connection is accepted only if the client authenticates with
 /// a peer's key from `keys`.
-pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io::Result<Binding> {
+pub(crate) fn listen(
+    endpoint: &Endpoint,
+    keys: &Arc<Keyring>,
+    limits: Limits,
+) -> io::Result<Binding> {
     let poll = Poll::new()?;
     let (notify, notified) = bounded(1);
     let watcher = Arc::new(Watcher::new(poll.registry().try_clone()?, notify.clone()));
@@ -80,11 +85,11 @@ struct TlsDialer {
 }
 
 impl Dialer for TlsDialer {
-    fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+    fn outlet(&self, peer: Pid, url: &Endpoint, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
         self.addresses.set_url(peer, url);
         let opener = TlsOpener {
             peer,
-            url: url.to_owned(),
+            url: url.clone(),
             watcher: Arc::clone(&self.watcher),
             addresses: self.addresses.clone(),
             max_held: self.max_held,

@@ -20,6 +20,7 @@ use crossbeam_channel::bounded;
 
 use self::connection::ZmqOpener;
 use self::inlet::ZmqInlet;
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::Limits;
@@ -32,7 +33,7 @@ use crate::transport::{Binding, Dialer, Outlet};
 const PEERS_PER_CONTEXT: usize = 256;
 
 /// Listens on `endpoint`, and returns the transport for this server, whose pid is `own`.
-pub(crate) fn listen(own: Pid, endpoint: &str, limits: Limits) -> io::Result<Binding> {
+pub(crate) fn listen(own: Pid, endpoint: &Endpoint, limits: Limits) -> io::Result<Binding> {
     let (notify, notified) = bounded(1);
     let launcher = Launcher::new(notify)?;
     let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: limits.max_held() };
@@ -73,7 +74,7 @@ impl ZmqDialer {
 }
 
 impl Dialer for ZmqDialer {
-    fn outlet(&self, peer: Pid, url: &str, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+    fn outlet(&self, peer: Pid, url: &Endpoint, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
         let opener = ZmqOpener { peer, context: self.context(), max_held: self.max_held };
         let attempt = Attempt::new(peer, url, Arc::new(opener), None);
         Box::new(NetOutlet::new(attempt, self.launcher.clone()))

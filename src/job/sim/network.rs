@@ -14,7 +14,7 @@ use fastrand::Rng;
 
 use crate::event::{Event, ReturnReason};
 use crate::id::{Incarnation, Pid};
-use crate::job::sim::endpoint::{LinkReport, ServerEnds, SimulatedEndpoint, diagnosis};
+use crate::job::sim::carrier::{LinkReport, ServerEnds, SimulatedCarrier, diagnosis};
 use crate::job::sim::scenario::{Fault, Scenario, includes, index, up_to};
 use crate::job::status::{Control, Status};
 use crate::job::{LINGER, wire};
@@ -131,7 +131,7 @@ impl<'a> Network<'a> {
         let random = RefCell::new(random.fork());
         let peers = self.scenario.pids().filter(|&peer| peer != pid);
         ServerEnds {
-            endpoint: SimulatedEndpoint { pid, incarnation, events, links, random },
+            carrier: SimulatedCarrier { pid, incarnation, events, links, random },
             mailbox: Mailbox { outbox: outbox_sender, inbox: inbox_receiver },
             status_outboxes: peers.map(|peer| (peer, status_sender.clone())).collect(),
         }

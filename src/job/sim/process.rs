@@ -11,8 +11,8 @@ use crate::job::clock::Clock;
 use crate::job::error::Failure;
 use crate::job::protocol::{Protocol, Return, STUCK_TIME, Settings};
 use crate::job::relay::Relay;
+use crate::job::sim::carrier::{ServerEnds, SimulatedCarrier};
 use crate::job::sim::closure::{Closure, Message, State};
-use crate::job::sim::endpoint::{ServerEnds, SimulatedEndpoint};
 use crate::job::sim::scenario::{
     Fault, LONGEST_PAUSE, Reading, Scenario, TIMEOUT, includes, up_to,
 };
@@ -27,7 +27,7 @@ pub(super) struct Process<'a> {
     pub(super) started_at: Time,
     clock: Clock,
     paused_until: Time,
-    pub(super) relay: Relay<SimulatedEndpoint>,
+    pub(super) relay: Relay<SimulatedCarrier>,
     /// When the relay's wait times out.
     wakes_at: Time,
     beginning: Receiver<()>,
@@ -51,8 +51,8 @@ impl<'a> Process<'a> {
         fault: Option<Fault>,
         now: Time,
     ) -> Self {
-        let ServerEnds { endpoint, mailbox, status_outboxes } = server_ends;
-        let SimulatedEndpoint { pid, incarnation, .. } = endpoint;
+        let ServerEnds { carrier, mailbox, status_outboxes } = server_ends;
+        let SimulatedCarrier { pid, incarnation, .. } = carrier;
         let server = scenario.server(pid);
         let run_id = scenario.has_run_ids.then(|| round.to_string());
         let mut manifest = Manifest { servers: scenario.pids().collect(), run_id };
@@ -66,7 +66,7 @@ impl<'a> Process<'a> {
             allows_unread: matches!(server.reading, Reading::AtMost(_)),
         };
         let protocol = Protocol::new(pid, incarnation, settings);
-        let (relay, ends) = Relay::new(protocol, endpoint, mailbox, status_outboxes);
+        let (relay, ends) = Relay::new(protocol, carrier, mailbox, status_outboxes);
         Self {
             scenario,
             pid,

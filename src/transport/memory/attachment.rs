@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crossbeam_channel::{Sender, bounded};
 
 use super::driver::Driver;
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::transport::memory::network::{ConnectionId, Ends, Route};
@@ -51,9 +52,13 @@ struct NetworkDialer {
 }
 
 impl Dialer for NetworkDialer {
-    fn outlet(&self, peer: Pid, url: &str, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+    fn outlet(&self, peer: Pid, url: &Endpoint, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
         let (owner, events) = Owner::new(self.notify.clone());
-        let ends = Ends { route: Route { from: self.own, to: peer }, address: url.into(), owner };
+        let ends = Ends {
+            route: Route { from: self.own, to: peer },
+            address: url.to_string().into(),
+            owner,
+        };
         let id = self.network.with(|network, _| network.add(ends));
         let connection = ConnectionHandle { network: self.network.clone(), id };
         Box::new(MemoryOutlet::over(move |sent| connection.take(sent), events))

@@ -12,6 +12,7 @@ use socket2::{SockAddr, Socket, Type};
 
 use super::connection::{Candidate, Connection, OpenError, Opener};
 use super::evidence::Evidence;
+use crate::endpoint::{Endpoint, Host};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::stats::ConnectionFailure;
@@ -26,7 +27,7 @@ const MAX_ADDRESSES: usize = 64;
 #[derive(Clone)]
 pub(crate) struct Attempt {
     pub(super) peer: Pid,
-    url: String,
+    url: Endpoint,
     opener: Arc<dyn Opener>,
     /// This server's secret key and the public keys of its peers. `None` in a cluster without TLS.
     pub(super) keys: Option<Arc<Keyring>>,
@@ -76,13 +77,13 @@ struct Miss<'a> {
 impl Attempt {
     pub(crate) fn new(
         peer: Pid,
-        url: &str,
+        url: &Endpoint,
         opener: Arc<dyn Opener>,
         keys: Option<Arc<Keyring>>,
     ) -> Self {
         Self {
             peer,
-            url: url.to_owned(),
+            url: url.clone(),
             opener,
             keys,
             last: None,
@@ -165,10 +166,10 @@ impl Attempt {
         candidates
     }
 
-    fn log_failure(&self, url: &str, error: &io::Error) {
+    fn log_failure(&self, url: &Endpoint, error: &io::Error) {
         log!(
             debug, "connection", "an attempt to connect failed",
-            peer = self.peer.as_u32(), url = url, cause = %error
+            peer = self.peer.as_u32(), url = %url, cause = %error
         );
     }
 
@@ -193,13 +194,14 @@ impl Attempt {
 }
 
 /// Resolves `url` to the addresses at which a server may be listening. Blocks until DNS answers.
-pub(crate) fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
-    if let Some(path) = url.strip_prefix("ipc://") {
-        let address = SockAddr::unix(path)?;
-        return Ok(vec![Candidate { address, url: url.to_owned(), has_alternatives: false }]);
+pub(crate) fn resolve(url: &Endpoint) -> io::Result<Vec<Candidate>> {
+    match url {
+        Endpoint::Tcp { host, port } => Ok(candidates_at(addresses_of(host, *port)?)),
+        Endpoint::Ipc { path } => {
+            let address = SockAddr::unix(path)?;
+            Ok(vec![Candidate { address, url: url.clone(), has_alternatives: false }])
+        }
     }
-    let addresses = addresses_of(url.strip_prefix("tcp://").unwrap_or(url))?;
-    Ok(candidates_at(addresses))
 }
 
 /// Returns a candidate for each address of a name. They are sorted, with IPv4 first, because DNS
@@ -208,23 +210,17 @@ pub(super) fn candidates_at(mut addresses: Vec<SocketAddr>) -> Vec<Candidate> {
     addresses.sort();
     addresses.dedup();
     let has_alternatives = addresses.len() > 1;
-    let endpoint = |at: SocketAddr| Candidate {
-        address: at.into(),
-        url: format!("tcp://{at}"),
-        has_alternatives,
-    };
-    addresses.into_iter().map(endpoint).collect()
+    let candidate =
+        |at: SocketAddr| Candidate { address: at.into(), url: at.into(), has_alternatives };
+    addresses.into_iter().map(candidate).collect()
 }
 
-/// Looks up a `host:port`, and blocks until DNS answers. On success, the result contains at least
+/// Looks up a host, and blocks until DNS answers. On success, the result contains at least
 /// one address.
-fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
-    let (host, port) = authority.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
-    // Remove the brackets around an IPv6 address. `to_socket_addrs` then also resolves the
-    // interface name in a link-local address, such as `fe80::1%eth0`.
-    let host = host.trim_matches(['[', ']']);
-    let port: u16 = port.parse().map_err(io::Error::other)?;
-    let addresses: Vec<_> = (host, port).to_socket_addrs()?.take(MAX_ADDRESSES).collect();
+fn addresses_of(host: &Host, port: u16) -> io::Result<Vec<SocketAddr>> {
+    // The resolver also understands the name of an interface, as in `fe80::1%eth0`.
+    let addresses = (host.for_resolver(), port).to_socket_addrs()?;
+    let addresses: Vec<_> = addresses.take(MAX_ADDRESSES).collect();
     if addresses.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     }
@@ -267,8 +263,8 @@ mod tests {
     struct Failing(ConnectionFailure);
 
     impl Opener for Failing {
-        fn resolve(&self, url: &str) -> io::Result<Vec<Candidate>> {
-            endpoints(url)
+        fn resolve(&self, url: &Endpoint) -> io::Result<Vec<Candidate>> {
+            resolve(url)
         }
 
         fn open(
@@ -285,7 +281,7 @@ mod tests {
     #[test]
     fn the_failure_at_the_likeliest_address_is_reported_in_any_order() {
         use ConnectionFailure::{OtherServer, Refused, Unanswered};
-        let candidate = |address: SocketAddr| endpoints(&address.to_string()).unwrap().remove(0);
+        let candidate = |address: SocketAddr| resolve(&address.into()).unwrap().remove(0);
         let listener = TcpListener::bind(free_address()).unwrap();
         let open = candidate(listener.local_addr().unwrap());
         let closed = candidate(free_address());
@@ -294,7 +290,7 @@ mod tests {
             (Unanswered, Some(&closed), Refused),
             (OtherServer, None, Refused),
         ] {
-            let mut attempt = Attempt::new(PEER, "", Arc::new(Failing(handshake)), None);
+            let mut attempt = Attempt::new(PEER, &open.url, Arc::new(Failing(handshake)), None);
             attempt.last = last.cloned();
             for candidates in [[open.clone(), closed.clone()], [closed.clone(), open.clone()]] {
                 let failure = attempt.try_each(&candidates, None, Timeouts::SHORTEST).err();
@@ -320,7 +316,11 @@ mod tests {
     #[test]
     fn the_urls_of_candidates_have_no_names() {
         let urls = |url| -> Vec<_> {
-            endpoints(url).unwrap().into_iter().map(|candidate| candidate.url).collect()
+            resolve(&Endpoint::parse(url))
+                .unwrap()
+                .into_iter()
+                .map(|candidate| candidate.url.to_string())
+                .collect()
         };
         assert_eq!(urls("tcp://127.0.0.1:80"), ["tcp://127.0.0.1:80"]);
         assert_eq!(urls("tcp://[::1]:80"), ["tcp://[::1]:80"]);
@@ -335,7 +335,7 @@ mod tests {
     fn each_address_of_a_name_is_tried_once_with_ipv4_first() {
         let answer = ["[::1]:80", "10.0.0.2:80", "10.0.0.1:80", "10.0.0.2:80"];
         let candidates = candidates_at(answer.map(|address| address.parse().unwrap()).to_vec());
-        let urls: Vec<_> = candidates.iter().map(|candidate| &candidate.url).collect();
+        let urls: Vec<_> = candidates.iter().map(|candidate| candidate.url.to_string()).collect();
         assert_eq!(urls, ["tcp://10.0.0.1:80", "tcp://10.0.0.2:80", "tcp://[::1]:80"]);
         assert!(candidates.iter().all(|candidate| candidate.has_alternatives));
     }

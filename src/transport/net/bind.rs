@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::tcp_options;
+use crate::endpoint::{Endpoint, Host};
 
 /// How many connections may wait to be accepted.
 const LISTEN_BACKLOG: i32 = 1_024;
@@ -29,10 +30,10 @@ const TENTATIVE: Duration = Duration::from_secs(3);
 
 /// Returns a non-blocking socket that listens on `endpoint`. For an `ipc://` url, the caller must
 /// hold the [lock](super::PathLock) of its path.
-pub(crate) fn listen(endpoint: &str) -> io::Result<Socket> {
-    let socket = match endpoint.strip_prefix("ipc://") {
-        Some(path) => bind_path(endpoint, path)?,
-        None => bind_port(endpoint)?,
+pub(crate) fn listen(endpoint: &Endpoint) -> io::Result<Socket> {
+    let socket = match endpoint {
+        Endpoint::Tcp { host, port } => bind_port(endpoint, address_of(host, *port)?)?,
+        Endpoint::Ipc { path } => bind_path(endpoint, path)?,
     };
     socket.set_nonblocking(true)?;
     socket.listen(LISTEN_BACKLOG)?;
@@ -40,7 +41,7 @@ pub(crate) fn listen(endpoint: &str) -> io::Result<Socket> {
 }
 
 /// Returns a Unix socket that is bound to `path`, and does not listen yet.
-fn bind_path(endpoint: &str, path: &str) -> io::Result<Socket> {
+fn bind_path(endpoint: &Endpoint, path: &str) -> io::Result<Socket> {
     let address = SockAddr::unix(path)?;
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     when_available(endpoint, || {
@@ -68,9 +69,8 @@ fn remove_dead_socket(path: &str) -> io::Result<()> {
     }
 }
 
-/// Returns a TCP socket that is bound to `endpoint`, and does not listen yet.
-fn bind_port(endpoint: &str) -> io::Result<Socket> {
-    let address = parse(&with_zone_index(endpoint)?)?;
+/// Returns a TCP socket that is bound to `address`, and does not listen yet.
+fn bind_port(endpoint: &Endpoint, address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
@@ -83,28 +83,29 @@ fn bind_port(endpoint: &str) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Parses an endpoint. The hosts `*` and `[::]` stand for all IPv4 and IPv6 addresses, or for all
-/// IPv4 addresses if the machine does not support IPv6.
-fn parse(endpoint: &str) -> io::Result<SocketAddr> {
-    let authority = endpoint.strip_prefix("tcp://").unwrap_or(endpoint);
-    let Some(port) = authority.strip_prefix("*:").or(authority.strip_prefix("[::]:")) else {
-        return authority.parse().map_err(io::Error::other);
+/// Returns the address to bind. The hosts `*` and `[::]` stand for all IPv4 and IPv6 addresses, or for
+/// all IPv4 addresses if the machine does not support IPv6.
+fn address_of(host: &Host, port: u16) -> io::Result<SocketAddr> {
+    let ip = match *host {
+        Host::All | Host::Ipv6 { address: Ipv6Addr::UNSPECIFIED, zone: None } => {
+            let has_ipv6 = Socket::new(Domain::IPV6, Type::STREAM, None).is_ok();
+            if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+        }
+        Host::Ipv4(address) => address.into(),
+        Host::Ipv6 { address, zone: None } => address.into(),
+        Host::Ipv6 { zone: Some(_), .. } | Host::Name(_) => return look_up(host, port),
     };
-    let port = port.parse().map_err(io::Error::other)?;
-    let has_ipv6 = Socket::new(Domain::IPV6, Type::STREAM, None).is_ok();
-    let host = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
-    Ok(SocketAddr::new(host, port))
+    Ok(SocketAddr::new(ip, port))
 }
 
 /// Calls `bind`, and returns its result. Retries for a while after errors that may soon pass.
-fn when_available(endpoint: &str, bind: impl Fn() -> io::Result<()>) -> io::Result<()> {
-    let is_ipv6 = endpoint.starts_with("tcp://[");
+fn when_available(endpoint: &Endpoint, bind: impl Fn() -> io::Result<()>) -> io::Result<()> {
     let began = Instant::now();
     loop {
         let Err(error) = bind() else { return Ok(()) };
         let patience = match error.kind() {
             io::ErrorKind::AddrInUse => INHERITED,
-            io::ErrorKind::AddrNotAvailable if is_ipv6 => TENTATIVE,
+            io::ErrorKind::AddrNotAvailable if endpoint.is_ipv6() => TENTATIVE,
             _ => Duration::ZERO,
         };
         if began.elapsed() >= patience {
@@ -114,26 +115,17 @@ fn when_available(endpoint: &str, bind: impl Fn() -> io::Result<()>) -> io::Resu
     }
 }
 
-/// Replaces the name of a network interface by its number: `[fe80::1%eth0]` becomes `[fe80::1%2]`.
-/// This is necessary because the parser of `SocketAddr` does not understand interface names. An
-/// endpoint without an interface is returned unchanged.
-fn with_zone_index(endpoint: &str) -> io::Result<String> {
-    let Some((address, port)) = endpoint
-        .strip_prefix("tcp://[")
-        .and_then(|authority| authority.split_once("]:"))
-        .filter(|(address, _)| address.contains('%'))
-    else {
-        return Ok(endpoint.into());
-    };
-    let port: u16 = port.parse().map_err(io::Error::other)?;
-    let found = (address, port).to_socket_addrs().map_err(|error| {
+/// Lets the resolver replace the name of a network interface by its number: `fe80::1%eth0` becomes
+/// `fe80::1%2`.
+fn look_up(host: &Host, port: u16) -> io::Result<SocketAddr> {
+    let address = host.for_resolver();
+    let mut found = (address.as_str(), port).to_socket_addrs().map_err(|error| {
         io::Error::other(format!(
             "cannot resolve `{address}` ({error}): the name after `%` must be that of a network \
              interface of this machine, and may follow only a link-local address"
         ))
     })?;
-    let found = found.as_slice().first().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    Ok(format!("tcp://{found}"))
+    Ok(found.next().ok_or(io::ErrorKind::AddrNotAvailable)?)
 }
 
 #[cfg(test)]
@@ -155,14 +147,14 @@ mod tests {
             drop(inherited.take());
             bound.map(drop)
         };
-        when_available(&format!("tcp://{address}"), bind).unwrap();
+        when_available(&address.into(), bind).unwrap();
     }
 
     /// The GNU C library refuses the name of an existing interface behind this address.
     #[test]
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
     fn the_error_for_an_interface_does_not_guess_its_cause() {
-        let error = with_zone_index("tcp://[::1%lo]:4001").unwrap_err().to_string();
+        let error = listen(&Endpoint::parse("tcp://[::1%lo]:4001")).unwrap_err().to_string();
         assert!(error.contains("`::1%lo`") && error.contains("only a link-local"), "{error}");
     }
 
@@ -170,7 +162,7 @@ mod tests {
     fn a_port_that_stays_in_use_is_an_error() {
         let address = free_address();
         let _other_server = TcpListener::bind(address).unwrap();
-        let bound = within_bound("the bind fails", move || listen(&format!("tcp://{address}")));
+        let bound = within_bound("the bind fails", move || listen(&address.into()));
         assert_eq!(bound.unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
 }

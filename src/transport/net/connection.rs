@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use socket2::{SockAddr, Socket};
 
+use crate::endpoint::Endpoint;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
@@ -15,7 +16,7 @@ use crate::time::Time;
 /// run on the background thread of a connection attempt, so they may block.
 pub(crate) trait Opener: Send + Sync {
     /// Looks up the addresses of the peer's url, and blocks until DNS answers.
-    fn resolve(&self, url: &str) -> io::Result<Vec<Candidate>>;
+    fn resolve(&self, url: &Endpoint) -> io::Result<Vec<Candidate>>;
 
     /// Completes a handshake within `timeout`. The caller passes a `socket` that is in blocking
     /// mode and already connected to `candidate`.
@@ -54,8 +55,8 @@ pub(crate) trait Connection: Send {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Candidate {
     pub(crate) address: SockAddr,
-    /// `address` written as a url, such as `tcp://10.0.0.1:4001`. It contains no host name.
-    pub(crate) url: String,
+    /// `address` as a url, such as `tcp://10.0.0.1:4001`. It contains no host name.
+    pub(crate) url: Endpoint,
     /// Whether the peer's host name resolves to other addresses too. If so, another server at
     /// `address` need not be a mistake, so the transport leaves without making it report a rejection.
     pub(crate) has_alternatives: bool,

@@ -6,6 +6,8 @@ use std::os::fd::OwnedFd;
 use rustix::fs::{FlockOperation, Mode, OFlags, flock, open};
 use rustix::io::Errno;
 
+use crate::endpoint::Endpoint;
+
 /// The lock on the path of an `ipc://` url. Only one server at a time can hold it.
 ///
 /// A crashed process leaves its socket file behind, so a starting server replaces a dead socket. If
@@ -25,8 +27,8 @@ impl PathLock {
     ///
     /// [`AddrInUse`](io::ErrorKind::AddrInUse) if another server holds the lock. Other kinds if the
     /// lock file cannot be opened or locked.
-    pub(crate) fn take(url: &str) -> io::Result<Option<Self>> {
-        let Some(path) = url.strip_prefix("ipc://") else { return Ok(None) };
+    pub(crate) fn take(url: &Endpoint) -> io::Result<Option<Self>> {
+        let Endpoint::Ipc { path } = url else { return Ok(None) };
         let path = format!("{path}.lock");
         // Make the file accessible only to its owner, so that no other user can take the lock. Do
         // not follow a symbolic link.
@@ -67,22 +69,22 @@ mod tests {
     fn only_one_server_holds_the_lock() {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("ipc://{}/1", folder.path().display());
-        let lock = PathLock::take(&url).unwrap();
+        let lock = PathLock::take(&Endpoint::parse(&url)).unwrap();
         assert!(lock.is_some());
-        let error = PathLock::take(&url).unwrap_err();
+        let error = PathLock::take(&Endpoint::parse(&url)).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
         assert!(error.to_string().contains("/1.lock`"), "{error}");
         // Dropping the lock must release it even while a duplicate of its file descriptor is open.
         // A forked child holds such a duplicate until it calls `exec`.
         let kept_open = lock.as_ref().unwrap().0.try_clone().unwrap();
         drop(lock);
-        assert!(PathLock::take(&url).unwrap().is_some());
+        assert!(PathLock::take(&Endpoint::parse(&url)).unwrap().is_some());
         drop(kept_open);
     }
 
     #[test]
     fn the_error_names_the_lock_file() {
-        let error = PathLock::take("ipc:///nowhere/1").unwrap_err();
+        let error = PathLock::take(&Endpoint::parse("ipc:///nowhere/1")).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
         assert!(error.to_string().starts_with("`/nowhere/1.lock` cannot be opened"), "{error}");
     }

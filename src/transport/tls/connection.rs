@@ -9,13 +9,14 @@ use socket2::Socket;
 
 use super::lookup::ip_addresses;
 use super::watcher::{Watched, Watcher};
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::time::Time;
 use crate::transport::net::{
-    Candidate, Connection, Counted, DeadlineReader, Held, OpenError, Opener, endpoints, stream,
+    Candidate, Connection, Counted, DeadlineReader, Held, OpenError, Opener, resolve, stream,
     tcp_options,
 };
 use crate::transport::tls::protocol::{Client, PeerAddresses};
@@ -24,7 +25,7 @@ use crate::transport::tls::protocol::{Client, PeerAddresses};
 pub(super) struct TlsOpener {
     pub(super) peer: Pid,
     /// The url from the configuration, which may contain a host name.
-    pub(super) url: String,
+    pub(super) url: Endpoint,
     pub(super) watcher: Arc<Watcher>,
     pub(super) addresses: PeerAddresses,
     /// How many encrypted bytes may wait for space in the socket. A larger frame is still accepted
@@ -33,8 +34,8 @@ pub(super) struct TlsOpener {
 }
 
 impl Opener for TlsOpener {
-    fn resolve(&self, url: &str) -> io::Result<Vec<Candidate>> {
-        let candidates = endpoints(url)?;
+    fn resolve(&self, url: &Endpoint) -> io::Result<Vec<Candidate>> {
+        let candidates = resolve(url)?;
         self.addresses.set_resolved(self.peer, ip_addresses(&candidates));
         Ok(candidates)
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use socket2::Socket;
 
+use crate::endpoint::Endpoint;
 use crate::trace::log;
 use crate::transport::net::{PathLock, bind};
 
@@ -44,7 +45,7 @@ impl Listener {
     /// Listens on `endpoint`. `tcp://*:PORT` stands for all addresses of the machine.
     ///
     /// If an IPv6 address is not assigned to the machine yet, this waits a few seconds for it.
-    pub(super) fn bind(endpoint: &str) -> io::Result<Self> {
+    pub(super) fn bind(endpoint: &Endpoint) -> io::Result<Self> {
         let lock = PathLock::take(endpoint)?;
         let socket = bind::listen(endpoint)?;
         Ok(Self { socket, state: State::Drained, _lock: lock })

@@ -11,9 +11,10 @@
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};
 
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::trace::log;
-use crate::transport::net::{Candidate, endpoints};
+use crate::transport::net::{Candidate, resolve};
 use crate::transport::tls::protocol::PeerAddresses;
 
 /// Updates the addresses of peers on a thread of its own, so that the input thread never waits for
@@ -30,7 +31,7 @@ impl Lookup {
 
     /// Starts to look up these urls in the background. Does nothing if the previous lookup is still
     /// running.
-    pub(super) fn start(&mut self, urls: Vec<(Pid, String)>) {
+    pub(super) fn start(&mut self, urls: Vec<(Pid, Endpoint)>) {
         if self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return;
         }
@@ -39,7 +40,7 @@ impl Lookup {
             for (peer, url) in urls {
                 // If the lookup fails, keep the peer's previous addresses, which are still the best
                 // guess.
-                if let Ok(candidates) = endpoints(&url) {
+                if let Ok(candidates) = resolve(&url) {
                     addresses.set_resolved(peer, ip_addresses(&candidates));
                 }
             }

@@ -44,10 +44,10 @@ impl Pair {
         let folder = tempfile::tempdir().unwrap();
         let url = |pid| format!("ipc://{}/{pid}", folder.path().display());
         let keys = keyring();
-        let sender = listen(&url(OWN), &keys, Limits::TEST).unwrap();
-        let mut receiver = listen(&url(PEER), &keys, Limits::TEST).unwrap();
+        let sender = listen(&Endpoint::parse(&url(OWN)), &keys, Limits::TEST).unwrap();
+        let mut receiver = listen(&Endpoint::parse(&url(PEER)), &keys, Limits::TEST).unwrap();
 
-        let mut outlet = sender.dialer.outlet(PEER, &url(PEER), Some(&keys));
+        let mut outlet = sender.dialer.outlet(PEER, &Endpoint::parse(&url(PEER)), Some(&keys));
         outlet.connect(Timeouts::SHORTEST);
         while sender.notified.try_recv().is_err() {
             receiver.inlet.wait(Some(Duration::from_millis(1))).unwrap();
@@ -124,7 +124,8 @@ fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("socket");
     let url = format!("ipc://{}", path.display());
-    let Binding { mut inlet, .. } = listen(&url, &keyring(), Limits::TEST).unwrap();
+    let Binding { mut inlet, .. } =
+        listen(&Endpoint::parse(&url), &keyring(), Limits::TEST).unwrap();
     let mut client = UnixStream::connect(path).unwrap();
     client.write_all(b"\x16\x03").unwrap();
     client.shutdown(Shutdown::Write).unwrap();
@@ -143,14 +144,14 @@ fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let poll = Poll::new().unwrap();
     let (notify, _notified) = bounded(1);
     let watcher = Arc::new(Watcher::new(poll.registry().try_clone().unwrap(), notify.clone()));
-    let listener = Listener::bind("tcp://127.0.0.1:0").unwrap();
+    let listener = Listener::bind(&Endpoint::parse("tcp://127.0.0.1:0")).unwrap();
     let own_address = listener.socket().local_addr().unwrap().as_socket().unwrap();
     let acceptor = Acceptor::new(Arc::clone(&keys), addresses.clone(), 0, 0, Instant::now());
     let lookup = Lookup::new(addresses.clone());
     let mut inlet = TlsInlet::new(poll, listener, acceptor, lookup, Arc::clone(&watcher)).unwrap();
     let launcher = Launcher::new(notify).unwrap();
     let dialer = TlsDialer { watcher, addresses: addresses.clone(), launcher, max_held: 0 };
-    let _outlet = dialer.outlet(PEER, "tcp://localhost:1", Some(&keys));
+    let _outlet = dialer.outlet(PEER, &Endpoint::parse("tcp://localhost:1"), Some(&keys));
     let is_known = || addresses.contains(own_address.ip(), &keys);
     assert!(!is_known());
 
@@ -167,7 +168,7 @@ fn opener(url: &str) -> TlsOpener {
     let (notify, _) = bounded(1);
     let watcher = Arc::new(Watcher::new(registry, notify));
     let addresses = PeerAddresses::default();
-    TlsOpener { peer: PEER, url: url.to_owned(), watcher, addresses, max_held: 0 }
+    TlsOpener { peer: PEER, url: Endpoint::parse(url), watcher, addresses, max_held: 0 }
 }
 
 #[test]
@@ -201,9 +202,13 @@ fn an_address_that_leads_back_to_this_server_causes_a_rejection_only_if_it_is_th
         let url = format!("ipc://{}", path.display());
         let peers = [(PEER, vec![SecretKey::generate().unwrap().public_key()])].into();
         let keys = Arc::new(Keyring { secret: SecretKey::generate().unwrap(), peers });
-        let Binding { mut inlet, .. } = listen(&url, &keys, Limits::TEST).unwrap();
+        let Binding { mut inlet, .. } =
+            listen(&Endpoint::parse(&url), &keys, Limits::TEST).unwrap();
         let opener = opener(&url);
-        let candidate = Candidate { has_alternatives, ..opener.resolve(&url).unwrap().remove(0) };
+        let candidate = Candidate {
+            has_alternatives,
+            ..opener.resolve(&Endpoint::parse(&url)).unwrap().remove(0)
+        };
 
         let attempt = thread::spawn(move || {
             let mut stream = UnixStream::connect(path).unwrap();

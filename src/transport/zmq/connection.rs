@@ -13,13 +13,14 @@ use socket2::Socket;
 use super::poller::Poller;
 use super::socket::{MAX_FIRST_PART, ZmqSocket};
 use super::{checksum, identity};
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::link::{next_tick, wire};
 use crate::stats::ConnectionFailure;
 use crate::time::Time;
-use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener, endpoints};
+use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener, resolve};
 
 /// The time between two checks for a lost connection. Polling is necessary because libzmq does not
 /// notify the output thread of the loss.
@@ -56,8 +57,8 @@ pub(super) struct ZmqOpener {
 }
 
 impl Opener for ZmqOpener {
-    fn resolve(&self, url: &str) -> io::Result<Vec<Candidate>> {
-        endpoints(url)
+    fn resolve(&self, url: &Endpoint) -> io::Result<Vec<Candidate>> {
+        resolve(url)
     }
 
     fn open(
@@ -101,14 +102,14 @@ impl ZmqConnection {
     /// Connects, and blocks until the handshake of libzmq is complete.
     fn open(
         context: &zmq::Context,
-        url: &str,
+        url: &Endpoint,
         test_socket: &Socket,
         held: Held,
         timeout: Duration,
     ) -> io::Result<Self> {
         let socket = ZmqSocket::new(context, zmq::DEALER)?;
         let options = socket.options();
-        options.set_ipv6(url.starts_with("tcp://["))?;
+        options.set_ipv6(url.is_ipv6())?;
         options.set_sndhwm(SEND_HWM)?;
         // This connection only carries frames to the peer, which sends nothing back on it. Limit
         // incoming messages anyway, so that an unrelated program at this address cannot fill this
@@ -119,7 +120,7 @@ impl ZmqConnection {
         // reconnection. The `Connector` decides when to reconnect.
         options.set_immediate(true)?;
         options.set_reconnect_ivl(-1)?;
-        socket.connect(url)?;
+        socket.connect(&url.to_string())?;
         await_handshake(&socket, test_socket, Instant::now() + timeout)?;
         Ok(Self { socket, held, check_at: Time::START, has_sent: false, is_lost: false })
     }

@@ -12,6 +12,7 @@ use super::identity;
 use super::listener::{Listener, peer_address};
 use super::shared;
 use super::socket::MAX_FIRST_PART;
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::link::frame::Frame;
 use crate::link::wire::{DecodeError, HEADER_LEN};
@@ -32,7 +33,7 @@ impl ZmqInlet {
     pub(super) fn bind(
         context: Arc<zmq::Context>,
         own: Pid,
-        endpoint: &str,
+        endpoint: &Endpoint,
         max_body: usize,
     ) -> io::Result<Self> {
         let listener = Listener::bind(context, endpoint, |socket| {

@@ -11,6 +11,7 @@ use mio::{Token, Waker};
 use super::monitor::SocketMonitor;
 use super::poller::Poller;
 use super::socket::ZmqSocket;
+use crate::endpoint::Endpoint;
 use crate::rejection::Rejection;
 use crate::spawn::spawn;
 use crate::transport::Rejected;
@@ -50,7 +51,7 @@ impl Listener {
     /// If an IPv6 address is not assigned to the machine yet, this waits a few seconds for it.
     pub(super) fn bind(
         context: Arc<zmq::Context>,
-        endpoint: &str,
+        endpoint: &Endpoint,
         set_options: impl FnOnce(&zmq::Socket) -> zmq::Result<()>,
     ) -> io::Result<Self> {
         check_free_descriptors()?;
@@ -66,7 +67,7 @@ impl Listener {
         // Do not let libzmq open the listening socket. It would delete any file at the path of an
         // `ipc://` url, and the bundled libzmq ignores its keepalive options.
         let listener = bind::listen(endpoint)?;
-        socket.bind(endpoint, listener.into())?;
+        socket.bind(&endpoint.to_string(), listener.into())?;
         Ok(Self { _context: context, socket, monitor, poller, waker, _lock: lock })
     }
 

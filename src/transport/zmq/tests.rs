@@ -29,7 +29,7 @@ fn connect(url: &str) -> (Box<dyn Outlet>, Receiver<()>) {
     let (notify, notified) = bounded(1);
     let launcher = Launcher::new(notify).unwrap();
     let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: usize::MAX };
-    let mut outlet = dialer.outlet(PEER, url, None);
+    let mut outlet = dialer.outlet(PEER, &Endpoint::parse(url), None);
     outlet.connect(Timeouts { connect: BOUND, handshake: BOUND });
     (outlet, notified)
 }
@@ -52,7 +52,7 @@ impl Pair {
     fn connect() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("ipc://{}/peer", folder.path().display());
-        let inlet = ZmqInlet::bind(Arc::default(), PEER, &url, MAX_BODY).unwrap();
+        let inlet = ZmqInlet::bind(Arc::default(), PEER, &Endpoint::parse(&url), MAX_BODY).unwrap();
         let (mut outlet, notified) = connect(&url);
         notified.recv_timeout(BOUND).unwrap();
         assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));
@@ -113,7 +113,9 @@ fn a_lost_connection_is_noticed_without_another_send() {
 /// The output thread wakes the input thread for the last time just before it drops the waker.
 #[test]
 fn a_wake_up_outlasts_its_waker() {
-    let mut inlet = ZmqInlet::bind(Arc::default(), PEER, "tcp://127.0.0.1:0", MAX_BODY).unwrap();
+    let mut inlet =
+        ZmqInlet::bind(Arc::default(), PEER, &Endpoint::parse("tcp://127.0.0.1:0"), MAX_BODY)
+            .unwrap();
     assert!(inlet.receive().unwrap().is_none());
     assert_eq!(inlet.poll_rejection(), None);
     Waker::wake(&inlet.waker());
@@ -142,9 +144,10 @@ fn one_of_several_addresses_is_used_only_if_it_leads_to_the_peer() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("server");
     let url = format!("ipc://{}", path.display());
-    let mut inlet = ZmqInlet::bind(Arc::default(), Pid::new(12), &url, 1_000).unwrap();
+    let mut inlet =
+        ZmqInlet::bind(Arc::default(), Pid::new(12), &Endpoint::parse(&url), 1_000).unwrap();
     let address = SockAddr::unix(path).unwrap();
-    let candidate = Candidate { address, url, has_alternatives: true };
+    let candidate = Candidate { address, url: Endpoint::parse(&url), has_alternatives: true };
     let failure = |peer| {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
         socket.connect(&candidate.address).unwrap();
@@ -166,7 +169,8 @@ fn an_attempt_ends_if_the_peer_dies_before_libzmq_connects() {
     drop(listener);
 
     let url = format!("tcp://{address}");
-    let candidate = Candidate { address: address.into(), url, has_alternatives: false };
+    let candidate =
+        Candidate { address: address.into(), url: Endpoint::parse(&url), has_alternatives: false };
     let opener = ZmqOpener { peer: PEER, context: Arc::default(), max_held: 0 };
     let error = opener.open(socket, &candidate, None, BOUND).err().unwrap();
     assert!(error.cause.is_refusal(), "{error:?}");

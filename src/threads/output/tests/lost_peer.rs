@@ -1,6 +1,7 @@
 //! The output thread gives up on a peer that the input thread considers available.
 
 use super::*;
+use crate::endpoint::Endpoint;
 use crate::link::frame::{Frame, Payload, Silence};
 use crate::tests::fixtures::header;
 use crate::transport::memory::Arrivals;
@@ -19,7 +20,10 @@ impl Bench {
         let options = ServerOptions { linger, ..options() };
         let (server, _departures, arrivals) =
             assemble(options, crossbeam_channel::unbounded(), now);
-        server.shared.peer_counters(PEER).update_clues(|clues| clues.set_url("db-2:4001"));
+        server
+            .shared
+            .peer_counters(PEER)
+            .update_clues(|clues| clues.set_url(&Endpoint::parse("db-2:4001")));
         server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
         Self { server, _departures, arrivals, now }
     }

@@ -8,6 +8,7 @@ use harness::{BOUND, poll, wait_until, within_bound};
 use socket2::Socket;
 
 use super::*;
+use crate::endpoint::Endpoint;
 use crate::key::SecretKey;
 use crate::stats::ConnectionFailure::{Name, OtherServer, Refused, Unanswered};
 use crate::tests::fixtures::PEER;
@@ -42,7 +43,7 @@ impl Handshake {
 struct ScriptedOpener(Sender<Step>);
 
 impl Opener for ScriptedOpener {
-    fn resolve(&self, _url: &str) -> io::Result<Vec<Candidate>> {
+    fn resolve(&self, _url: &Endpoint) -> io::Result<Vec<Candidate>> {
         let (sender, addresses) = bounded(1);
         self.0.send(Step::Lookup(sender)).map_err(io::Error::other)?;
         addresses.recv().map(candidates_at).map_err(io::Error::other)
@@ -106,7 +107,12 @@ impl Bench {
         let mut addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
         addresses.sort();
         let (sender, steps) = unbounded();
-        let attempt = Attempt::new(PEER, "tcp://db-2:4001", Arc::new(ScriptedOpener(sender)), None);
+        let attempt = Attempt::new(
+            PEER,
+            &Endpoint::parse("tcp://db-2:4001"),
+            Arc::new(ScriptedOpener(sender)),
+            None,
+        );
         Self { outlet: NetOutlet::new(attempt, launcher), steps, addresses, _listeners: listeners }
     }
 

@@ -12,6 +12,7 @@ use super::decrypt;
 use super::framing::Deframer;
 use super::handshake::{Handshake, PeerIdentity};
 use super::peer_addresses::PeerAddresses;
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::wire;
@@ -81,7 +82,7 @@ pub(crate) enum Action<Id> {
     Close(Id),
     Report(Rejected),
     /// Resolve these urls, and store the results in the [`PeerAddresses`].
-    LookUp(Vec<(Pid, String)>),
+    LookUp(Vec<(Pid, Endpoint)>),
 }
 
 /// An authenticated connection.

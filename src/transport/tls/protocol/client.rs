@@ -8,6 +8,7 @@ use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConnection, Error};
 
 use super::{CONFIRMATION, ZMTP_SIGNATURE, config, decrypt, framing, proven_key, take_output};
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::{Keyring, PublicKey};
 use crate::link::frame::Frame;
@@ -28,7 +29,7 @@ pub(crate) struct Client {
 impl Client {
     /// Starts a handshake with the peer at `url`. The caller gets the first bytes to send from
     /// [`take_output`](Self::take_output).
-    pub(crate) fn new(keys: &Arc<Keyring>, peer: Pid, url: &str) -> io::Result<Self> {
+    pub(crate) fn new(keys: &Arc<Keyring>, peer: Pid, url: &Endpoint) -> io::Result<Self> {
         let config = config::client(keys, peer).map_err(io::Error::other)?;
         let name = server_name(url);
         let mut tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
@@ -107,9 +108,8 @@ impl Client {
 
 /// Returns the name for the SNI extension, which a proxy can use to route the connection. It plays
 /// no part in authentication: only the key identifies the peer.
-fn server_name(url: &str) -> ServerName<'static> {
-    let authority = url.strip_prefix("tcp://").and_then(|authority| authority.rsplit_once(':'));
-    match authority.map(|(host, _port)| ServerName::try_from(host)) {
+fn server_name(url: &Endpoint) -> ServerName<'static> {
+    match url.name().map(ServerName::try_from) {
         Some(Ok(name)) => name.to_owned(),
         // The url has no usable host name, but rustls requires a server name. Pass a placeholder IP
         // address, for which rustls omits the SNI extension.

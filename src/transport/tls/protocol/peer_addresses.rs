@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 
@@ -17,7 +18,7 @@ pub(crate) struct PeerAddresses(Arc<Mutex<BTreeMap<Pid, Addresses>>>);
 
 #[derive(Default)]
 struct Addresses {
-    url: Option<String>,
+    url: Option<Endpoint>,
     /// The addresses to which `url` last resolved.
     resolved: Vec<IpAddr>,
     /// The source address of the peer's last authenticated connection. If the peer is behind NAT,
@@ -26,8 +27,8 @@ struct Addresses {
 }
 
 impl PeerAddresses {
-    pub(crate) fn set_url(&self, peer: Pid, url: &str) {
-        self.lock().entry(peer).or_default().url = Some(url.to_owned());
+    pub(crate) fn set_url(&self, peer: Pid, url: &Endpoint) {
+        self.lock().entry(peer).or_default().url = Some(url.clone());
     }
 
     pub(crate) fn set_resolved(&self, peer: Pid, addresses: Vec<IpAddr>) {
@@ -48,7 +49,7 @@ impl PeerAddresses {
     }
 
     /// Returns the url of each peer that `keys` lists.
-    pub(super) fn urls(&self, keys: &Keyring) -> Vec<(Pid, String)> {
+    pub(super) fn urls(&self, keys: &Keyring) -> Vec<(Pid, Endpoint)> {
         let known = self.lock();
         let with_url = |peer: &Pid| Some((*peer, known.get(peer)?.url.clone()?));
         keys.peers.keys().filter_map(with_url).collect()

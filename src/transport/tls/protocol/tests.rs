@@ -14,6 +14,7 @@ use rustls::{ClientConfig, ClientConnection, ServerConnection};
 
 use super::acceptor::CONNECTIONS_PER_PEER;
 use super::*;
+use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::{Keyring, SecretKey};
 use crate::link::wire::HEADER_LEN;
@@ -155,7 +156,7 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
     let mut bench = Bench::new();
     let unlisted = keyring(&new_key(), SERVER, &bench.server_key);
     for (id, keys, is_listed) in [(0, bench.client_keys(), true), (1, unlisted, false)] {
-        let mut client = Client::new(&keys, SERVER, URL).unwrap();
+        let mut client = Client::new(&keys, SERVER, &Endpoint::parse(URL)).unwrap();
         bench.acceptor.handle_connected(id, None, bench.now);
         let reply = bench.send(id, &client.take_output().unwrap());
         client.handle_bytes(&reply).unwrap();
@@ -182,7 +183,8 @@ fn a_client_sends_a_server_name_if_the_url_has_a_host_name() {
         ("tcp://[fe80::1%eth0]:4001", None),
         ("ipc:///run/db:1", None),
     ] {
-        let hello = Client::new(&keys, SERVER, url).unwrap().take_output().unwrap();
+        let hello =
+            Client::new(&keys, SERVER, &Endpoint::parse(url)).unwrap().take_output().unwrap();
         let mut proxy = rustls::server::Acceptor::default();
         proxy.read_tls(&mut &hello[..]).unwrap();
         let accepted = proxy.accept().unwrap().unwrap();
@@ -198,12 +200,12 @@ fn an_unauthenticated_alert_blames_no_key() {
     bench.send(0, &ACCESS_DENIED);
     assert_eq!(bench.reasons, [Rejection::Handshake]);
 
-    let mut client = Client::new(&bench.client_keys(), SERVER, URL).unwrap();
+    let mut client = Client::new(&bench.client_keys(), SERVER, &Endpoint::parse(URL)).unwrap();
     let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
     assert_eq!(client.mismatch(&error), None);
 
     // An attacker on the path inserts the alert after the server proves its identity.
-    let mut client = Client::new(&bench.client_keys(), SERVER, URL).unwrap();
+    let mut client = Client::new(&bench.client_keys(), SERVER, &Endpoint::parse(URL)).unwrap();
     bench.acceptor.handle_connected(1, None, bench.now);
     let reply = bench.send(1, &client.take_output().unwrap());
     client.handle_bytes(&reply).unwrap();
@@ -231,7 +233,8 @@ fn a_server_needs_the_secret_key_of_the_expected_peer() {
         let mut config = config::server(&keys).unwrap();
         config.cert_resolver = Arc::new(AlwaysResolvesServerRawPublicKeys::new(presented));
         let mut server = ServerConnection::new(Arc::new(config)).unwrap();
-        let mut client = Client::new(&bench.client_keys(), expected, URL).unwrap();
+        let mut client =
+            Client::new(&bench.client_keys(), expected, &Endpoint::parse(URL)).unwrap();
         decrypt(&mut server, &client.take_output().unwrap(), |_| Ok(())).unwrap();
         client.handle_bytes(&take_output(&mut server).unwrap()).is_ok()
     };

@@ -17,7 +17,8 @@ fn an_interrupted_socket_binds_connects_and_releases_its_address() {
         for _ in 0..50 {
             // Keep the context, because its end would release the address too.
             let context = Arc::new(zmq::Context::new());
-            let inlet = ZmqInlet::bind(Arc::clone(&context), PEER, &url, 1_000).unwrap();
+            let inlet =
+                ZmqInlet::bind(Arc::clone(&context), PEER, &Endpoint::parse(&url), 1_000).unwrap();
             assert_eq!(result(&url), Some(ConnectionEvent::Made));
             drop(inlet);
             assert!(TcpStream::connect(address).is_err());
@@ -58,7 +59,8 @@ fn a_handshake_times_out_although_every_wait_is_interrupted() {
         // With alternatives, a plain socket first reads which server listens there.
         for has_alternatives in [false, true] {
             let url = format!("tcp://{address}");
-            let candidate = Candidate { address: address.into(), url, has_alternatives };
+            let candidate =
+                Candidate { address: address.into(), url: Endpoint::parse(&url), has_alternatives };
             let socket = TcpStream::connect(address).unwrap().into();
             let opener = ZmqOpener { peer: PEER, context: Arc::default(), max_held: 0 };
             let open = move || opener.open(socket, &candidate, None, ms(50)).err();

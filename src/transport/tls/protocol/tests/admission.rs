@@ -127,8 +127,8 @@ fn the_address_of_a_removed_peer_has_no_priority() {
 #[test]
 fn unknown_addresses_cause_one_lookup_of_the_listed_peers_per_interval() {
     let mut bench = Bench::new();
-    bench.addresses.set_url(CLIENT, "tcp://two.test:1");
-    bench.addresses.set_url(Pid::new(3), "tcp://removed.test:1");
+    bench.addresses.set_url(CLIENT, &Endpoint::parse("tcp://two.test:1"));
+    bench.addresses.set_url(Pid::new(3), &Endpoint::parse("tcp://removed.test:1"));
     bench.addresses.set_resolved(CLIENT, vec![PEER_ADDRESS]);
     bench.arrive(PEER, PEER_ADDRESS);
     assert_eq!(bench.looked_up, []);

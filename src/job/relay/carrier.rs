@@ -20,7 +20,7 @@ const BUSY_BYTES: u64 = 512 << 10;
 
 /// What the relay needs from a [`Server`] besides its mailbox. The simulation implements this
 /// without threads or sockets.
-pub(in crate::job) trait Endpoint {
+pub(in crate::job) trait Carrier {
     fn pid(&self) -> Pid;
     fn incarnation(&self) -> Incarnation;
     fn events(&self) -> &Receiver<Event>;
@@ -34,7 +34,7 @@ pub(in crate::job) trait Endpoint {
     fn offer(&self, outbox: &Sender<Envelope>, envelope: Envelope) -> bool;
 }
 
-impl Endpoint for Server {
+impl Carrier for Server {
     fn pid(&self) -> Pid {
         self.pid()
     }

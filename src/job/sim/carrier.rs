@@ -11,7 +11,7 @@ use fastrand::Rng;
 use crate::diagnosis::{Clues, Condition, Diagnosis};
 use crate::event::Event;
 use crate::id::{Incarnation, Pid};
-use crate::job::relay::Endpoint;
+use crate::job::relay::Carrier;
 use crate::job::sim::scenario::index;
 use crate::message::Envelope;
 use crate::server::Mailbox;
@@ -20,12 +20,12 @@ use crate::time::Time;
 
 /// The parts of a server that its relay owns.
 pub(super) struct ServerEnds {
-    pub(super) endpoint: SimulatedEndpoint,
+    pub(super) carrier: SimulatedCarrier,
     pub(super) mailbox: Mailbox,
     pub(super) status_outboxes: BTreeMap<Pid, Sender<Envelope>>,
 }
 
-pub(super) struct SimulatedEndpoint {
+pub(super) struct SimulatedCarrier {
     pub(super) pid: Pid,
     pub(super) incarnation: Incarnation,
     pub(super) events: Receiver<Event>,
@@ -40,7 +40,7 @@ pub(super) struct LinkReport {
     pub(super) is_busy: bool,
 }
 
-impl Endpoint for SimulatedEndpoint {
+impl Carrier for SimulatedCarrier {
     fn pid(&self) -> Pid {
         self.pid
     }
