@@ -63,8 +63,8 @@ pub struct Args {
     #[arg(value_parser = parse_timeout)]
     pub idle_timeout: Timeout,
 
-    /// How long to wait for an unreachable peer before exiting. After SIGINT or SIGTERM, this also
-    /// limits the wait for reachable peers.
+    /// How long to wait for an unreachable peer, before returning its messages or exiting. After
+    /// SIGINT or SIGTERM, this also limits the wait for reachable peers.
     #[arg(long, value_name = "SECONDS", default_value = "5", allow_negative_numbers = true)]
     #[arg(value_parser = parse_seconds)]
     pub linger: Duration,
