@@ -1,6 +1,6 @@
 //! The answering side of a call: whether the asker of a received question still waits.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::id::{Incarnation, Pid};
@@ -14,7 +14,7 @@ use crate::time::Time;
 #[derive(Debug)]
 pub(crate) struct Answering {
     /// For each peer, its process that came up last.
-    askers: Mutex<HashMap<Pid, Option<Process>>>,
+    askers: Mutex<BTreeMap<Pid, Option<Process>>>,
     /// The clock that also stamps this server's frames.
     clock: Arc<dyn TimeSource>,
     counters: Arc<Counters>,
@@ -123,7 +123,7 @@ impl Answering {
         QuestionId::of(envelope).deadline.has_passed(self.clock.now())
     }
 
-    fn askers(&self) -> MutexGuard<'_, HashMap<Pid, Option<Process>>> {
+    fn askers(&self) -> MutexGuard<'_, BTreeMap<Pid, Option<Process>>> {
         self.askers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
