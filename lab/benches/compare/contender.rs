@@ -1,9 +1,9 @@
 //! The ways to connect servers.
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use anyhow::Result;
+use lab::allocator;
 use lab::servers::Servers;
 use lab::waits::await_all_up;
 use parking_lot::Mutex;
@@ -14,10 +14,6 @@ use crate::endpoint::{Endpoint, Inbox, Layout, Received};
 #[cfg(feature = "rivals")]
 use crate::rivals::Rival;
 use crate::{batching, libzmq};
-
-/// glibc keeps freed blocks that are smaller than the largest one so far. The library frees one of
-/// this size.
-const LARGE_BLOCK_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Contender {
@@ -56,8 +52,7 @@ impl Contender {
     }
 
     pub fn connect(self, layout: Layout) -> Result<Vec<Endpoint>> {
-        // The library tunes the allocator in this way, so the baselines get the same advantage.
-        drop(black_box(Vec::<u8>::with_capacity(LARGE_BLOCK_BYTES)));
+        allocator::keep_freed_memory();
         let servers = Servers::on_loopback(layout.servers);
         match self {
             Self::Library => library(layout, &servers, BusyPoll::default()),

@@ -1,4 +1,4 @@
-//! zenoh and message-io. `lab/README.md` says which other settings were tried.
+//! zenoh and message-io. `lab/README.md` explains their settings.
 
 mod message_io;
 mod zenoh;
