@@ -70,7 +70,6 @@ fn an_import_through_a_fast_leader_runs_at_the_pace_of_the_majority() {
     assert!(gap < seconds(5), "the failover takes {gap:?}");
 }
 
-/// Seed 2343 of the simulation found that only a fast leader was slowed down.
 #[test]
 fn an_import_through_a_fast_follower_keeps_the_pace_of_the_majority_too() {
     for duration in [seconds(10), seconds(60)] {
@@ -85,8 +84,7 @@ fn an_import_through_a_fast_follower_keeps_the_pace_of_the_majority_too() {
     }
 }
 
-/// Seed 2119 of the simulation found that commands then waited until the slower majority had caught
-/// up with the first.
+/// Commands must not wait until the slower majority has caught up with the first one.
 #[test]
 fn commands_keep_flowing_when_a_slower_majority_begins_to_set_the_pace() {
     let mut cluster = Scenario::new(5);

@@ -62,8 +62,7 @@ fn a_wiped_server_does_not_join_a_stray_restore() {
     });
 }
 
-/// Seed 4066 of the simulation found that the stray server ignored all packets of the real cluster,
-/// except for responses.
+/// The stray server must heed all packets of the real cluster, not only responses.
 #[test]
 fn a_stray_restore_heeds_the_real_cluster_even_if_its_questions_are_lost() {
     let mut cluster = with_stray_restore(1);

@@ -176,8 +176,8 @@ fn a_lead_shrinks_by_a_tenth_of_the_time_that_passes() {
     }
 }
 
-/// Seed 7015 of the simulation found that two servers with wrong clocks confirmed each other's
-/// estimate. Their estimates run at full speed, while the time of the log runs a tenth slower.
+/// Two servers with wrong clocks must not confirm each other's estimate. Their estimates run at
+/// full speed, while the time of the log runs a tenth slower.
 #[test]
 fn the_estimate_of_a_minority_with_wrong_clocks_stays_behind_the_next_entry() {
     let mut cluster = Scenario::new(5);
