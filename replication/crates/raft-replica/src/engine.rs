@@ -425,7 +425,8 @@ impl Engine {
             return;
         }
         let Some(keys) = self.members.addresses().keys(pid) else { return };
-        self.faults.handle_versions(pid, Versions::of_sender(bytes));
+        let Some(versions) = Versions::of_sender(bytes) else { return };
+        self.faults.handle_versions(pid, versions);
         // Drop a malformed packet. The protocol recovers as it does from any lost packet.
         let Ok(packet) = Packet::decode(bytes) else { return };
         let membership = self.raft.log().membership();

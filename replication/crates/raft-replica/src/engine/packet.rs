@@ -37,12 +37,11 @@ impl Versions {
     pub(super) const OWN: Self = Self { oldest: VERSION, newest: VERSION };
 
     /// Returns the protocol versions that the sender of a packet speaks, according to the packet's
-    /// first bytes. Builds from before the first release sent no such prefix, so a packet without
-    /// it counts as version 0.
-    pub(super) fn of_sender(packet: &[u8]) -> Self {
+    /// first bytes. Returns `None` for a foreign packet, which belongs to no version.
+    pub(super) fn of_sender(packet: &[u8]) -> Option<Self> {
         match *packet {
-            [MAGIC, oldest, newest, ..] => Self { oldest, newest },
-            _ => Self { oldest: 0, newest: 0 },
+            [MAGIC, oldest, newest, ..] => Some(Self { oldest, newest }),
+            _ => None,
         }
     }
 

@@ -282,19 +282,27 @@ fn a_dry_run_waits_for_a_draining_server_as_the_leader_does() {
 
 #[test]
 fn both_ranges_of_protocol_versions_are_named_until_they_overlap() {
-    for (packet, range) in [(b"M\x02\x03\x02", "2 to 3"), (b"P\x01\x01\x01", "0 to 0")] {
-        let mut cluster = Scenario::new(3);
-        cluster.kill(THREE);
-        cluster.run(seconds(1));
-        cluster.inject(THREE, ONE, Bytes::from_static(packet));
-        let leader = cluster.cluster_status(TWO).servers.remove(0).report.unwrap();
-        let text = format!("server 3 speaks protocol versions {range} instead of 1 to 1");
-        assert!(leader.conditions[0].message.starts_with(&text), "{leader:?}");
-        cluster.assert_status(ONE, &text);
-        cluster.start(THREE);
-        cluster.run(seconds(1));
-        assert_eq!(cluster.warnings(ONE), []);
-    }
+    let mut cluster = Scenario::new(3);
+    cluster.kill(THREE);
+    cluster.run(seconds(1));
+    cluster.inject(THREE, ONE, Bytes::from_static(b"M\x02\x03\x02"));
+    let leader = cluster.cluster_status(TWO).servers.remove(0).report.unwrap();
+    let text = "server 3 speaks protocol versions 2 to 3 instead of 1 to 1";
+    assert!(leader.conditions[0].message.starts_with(text), "{leader:?}");
+    cluster.assert_status(ONE, text);
+    cluster.start(THREE);
+    cluster.run(seconds(1));
+    assert_eq!(cluster.warnings(ONE), []);
+}
+
+#[test]
+fn a_foreign_packet_is_dropped_without_a_warning() {
+    let mut cluster = Scenario::new(3);
+    cluster.kill(THREE);
+    cluster.run(seconds(1));
+    let warnings = cluster.warnings(ONE);
+    cluster.inject(THREE, ONE, Bytes::from_static(b"P\x01\x01\x01"));
+    assert_eq!(cluster.warnings(ONE), warnings);
 }
 
 #[test]
