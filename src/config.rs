@@ -127,7 +127,7 @@ impl Config {
     /// so it needs the default feature `zmq`, unless it uses the simulated network of the feature
     /// `testing`.
     ///
-    /// Tests may call this in parallel. A server needs about 30 file descriptors, so **this raises
+    /// Tests may call this in parallel. A server needs dozens of file descriptors, so **this raises
     /// the process's soft limit of open files** to 10,240, or to the hard limit if that is lower.
     ///
     /// The ports are reserved for about a minute: during that time, Linux does not assign them to a
