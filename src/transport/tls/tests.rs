@@ -144,7 +144,7 @@ fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let poll = Poll::new().unwrap();
     let (notify, _notified) = bounded(1);
     let watcher = Arc::new(Watcher::new(poll.registry().try_clone().unwrap(), notify.clone()));
-    let listener = Listener::bind(&Endpoint::parse("tcp://127.0.0.1:0")).unwrap();
+    let listener = Listener::bind(&Endpoint::any_port()).unwrap();
     let own_address = listener.socket().local_addr().unwrap().as_socket().unwrap();
     let acceptor = Acceptor::new(Arc::clone(&keys), addresses.clone(), 0, 0, Instant::now());
     let lookup = Lookup::new(addresses.clone());
