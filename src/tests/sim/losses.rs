@@ -150,6 +150,51 @@ fn the_wait_for_a_slow_reader_of_events_holds_up_no_outbox_to_a_healthy_peer() {
     assert!(site.server(ONE).mailbox.outbox.is_full());
 }
 
+/// Lets one thread of server 1 send a message of 1 MiB to the dead peer in each step, and take up to
+/// `events` events after each `round` messages. Returns for how long that thread was blocked.
+fn send_and_read_in_turns(site: &mut Site, round: usize, events: usize) -> Duration {
+    let message = kib(1_024);
+    let mut sent = 0;
+    let mut blocked = Duration::ZERO;
+    site.run_for(ms(100_000), |site| {
+        if !site.send(ONE, Envelope::to(TWO, message.clone())) {
+            blocked += STEP;
+            return;
+        }
+        sent += 1;
+        if sent % round == 0 {
+            site.server(ONE).events.try_iter().take(events).count();
+        }
+    });
+    blocked
+}
+
+/// Such a thread cannot read while its outbox waits for it.
+#[test]
+fn a_thread_that_both_sends_and_reads_events_is_waited_for_only_once() {
+    for (round, events) in [(10, 1), (400, usize::MAX)] {
+        let blocked = send_and_read_in_turns(&mut beside_dead_peer(), round, events);
+        assert!(blocked <= LINGER + ms(10_000), "{blocked:?} with rounds of {round}");
+    }
+}
+
+#[test]
+fn messages_wait_again_for_a_reader_of_events_that_has_kept_up_for_a_minute() {
+    let site = &mut beside_dead_peer();
+    send_and_read_in_turns(site, 10, 1);
+    site.run_for(ms(61_000), take_events);
+    let missed = |site: &mut Site| {
+        let now = site.now;
+        site.server(ONE).stats(now).events_missed
+    };
+    let missed_before = missed(site);
+    assert!(missed_before > 0);
+
+    let message = kib(1_024);
+    site.run_for(ms(5_000), |site| while site.send(ONE, Envelope::to(TWO, message.clone())) {});
+    assert_eq!(missed(site), missed_before);
+}
+
 /// Some applications read their events only until their peers are up.
 #[test]
 fn an_application_that_ignores_its_events_is_blocked_only_for_the_linger_time() {

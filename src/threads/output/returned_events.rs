@@ -34,9 +34,14 @@ const MIN_OVERHEAD: usize = 4;
 /// An application ignores these events if it reads none of the unread ones for this long.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long an application that has kept up with all its events gets to read the first of a burst.
+/// How long an application that has kept up with all other events gets to read its first of these.
 /// This is less than the default linger time, in which one that has stopped reading falls behind.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// After a wait for the application has timed out, messages wait again only once it has stayed within
+/// the limits for this long. Its reader may be the thread that the wait blocks in `send`, and each
+/// of its reads would then begin another wait.
+const PROBATION: Duration = Duration::from_secs(60);
 
 /// How many changes per peer may return messages beyond the limits, until the application is within
 /// them again. This keeps a flapping peer from filling the memory.
@@ -57,8 +62,10 @@ pub(super) struct ReturnedEvents<T> {
     /// When the application was last seen to read one of these events, or to have none left.
     read_at: Time,
     was_read: bool,
-    /// Until when messages wait for the application if it is behind.
-    awaited_until: Time,
+    /// Until when messages wait for an application that is behind, and has read none of these events.
+    first_read_due: Time,
+    /// See [`PROBATION`].
+    probation_until: Time,
     turn: Turn,
     /// See [`CHANGES_PER_PEER`].
     peer_changes: usize,
@@ -95,7 +102,8 @@ impl<T: Copy> ReturnedEvents<T> {
             unread_bytes: 0,
             read_at: Time::START,
             was_read: false,
-            awaited_until: Time::START,
+            first_read_due: Time::START,
+            probation_until: Time::START,
             turn: Turn::Keeps,
             peer_changes: 0,
             is_ending: false,
@@ -106,12 +114,19 @@ impl<T: Copy> ReturnedEvents<T> {
     pub(super) fn begin_turn(&mut self, now: Time) {
         self.watch_reader(now);
         let is_ignored = self.ignored_from().is_some_and(|since| now >= since);
-        self.turn = if self.is_ending || self.is_within_limits(is_ignored) {
+        if self.is_ending || self.is_within_limits(is_ignored) {
             self.peer_changes = 0;
-            Turn::Keeps
-        } else if is_ignored {
+            self.turn = Turn::Keeps;
+            return;
+        }
+        if self.was_read && (is_ignored || now < self.probation_until) {
+            self.probation_until = now + PROBATION;
+        }
+        let is_awaited =
+            if self.was_read { now >= self.probation_until } else { now < self.first_read_due };
+        self.turn = if is_ignored {
             Turn::Ignored
-        } else if now < self.awaited_until {
+        } else if is_awaited {
             Turn::AwaitsReader
         } else {
             Turn::Drops
@@ -121,14 +136,12 @@ impl<T: Copy> ReturnedEvents<T> {
     fn watch_reader(&mut self, now: Time) {
         let taken = self.channel.taken();
         let has_read = self.forget_up_to(taken);
+        self.was_read |= has_read;
         if has_read || self.unread.is_empty() {
             self.read_at = now;
         }
-        if has_read {
-            self.was_read = true;
-            self.awaited_until = now + READ_TIMEOUT;
-        } else if taken > 0 && taken == self.channel.sent() {
-            self.awaited_until = self.awaited_until.max(now + FIRST_READ_TIMEOUT);
+        if taken > 0 && taken == self.channel.sent() {
+            self.first_read_due = now + FIRST_READ_TIMEOUT;
         }
     }
 
@@ -199,7 +212,7 @@ impl<T: Copy> ReturnedEvents<T> {
     /// Extends the timeouts by `pause`, in which the application was suspended too.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.read_at += pause;
-        self.awaited_until += pause;
+        self.first_read_due += pause;
     }
 
     /// Sends the event for a message of this length. Returns `false` if it was dropped instead.
