@@ -5,7 +5,7 @@
 //! cargo run --release --example transfer -- send original.iso  # in a second terminal
 //! ```
 //!
-//! You can stop or kill either side at any time. Run it again, and the transfer continues.
+//! If you stop or kill either side before the copy is complete, run it again, and it continues.
 //!
 //! The sender asks one question for each chunk, so only one chunk is in flight. The receiver
 //! appends it to `copy.iso.part`, and answers with the offset that it needs next. The file gets its
@@ -52,13 +52,15 @@ enum Answer {
 }
 
 fn main() -> Result<(), BoxError> {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let config = Config::load("config.json")?;
-    match &arguments[..] {
-        [role, path] if role == "send" => send(&config, path.as_ref()),
-        [role, path] if role == "receive" => receive(&config, &path::absolute(path)?),
-        _ => Err("usage: transfer send|receive FILE".into()),
-    }
+    let (path, result) = match &arguments[..] {
+        [_, path] if Path::new(path).is_dir() => (path, Err("it is a folder".into())),
+        [role, path] if role == "send" => (path, send(&config, path.as_ref())),
+        [role, path] if role == "receive" => (path, receive(&config, &path::absolute(path)?)),
+        _ => return Err("usage: transfer send|receive FILE".into()),
+    };
+    result.map_err(|error| format!("cannot transfer {}: {error}", Path::new(path).display()).into())
 }
 
 fn send(config: &Config, path: &Path) -> Result<(), BoxError> {

@@ -100,3 +100,13 @@ fn a_file_that_changes_during_the_transfer_must_be_sent_again() {
     assert_mismatch(&site, first_sender);
     assert_copied(&site, [sender(&site), receiver], &changed);
 }
+
+#[test]
+fn a_folder_is_refused_at_once() {
+    let site = Site::of(&[1, 2]);
+    fs::create_dir(site.path("copy")).unwrap();
+    let finished = receiver(&site).finish();
+    assert_eq!(finished.code, Some(1), "{finished:?}");
+    assert!(finished.text().contains("cannot transfer copy: it is a folder"), "{finished:?}");
+    assert!(!site.path("copy.part").exists());
+}
