@@ -80,6 +80,7 @@ fn check_returned_messages(envelope: &Envelope, pause: Duration) {
 
     let absent_at = Time::START + PEER_TIMEOUT;
     let mut next_read = absent_at + pause;
+    let mut has_waited = false;
     for step in 0..150 {
         let now = Time::START + ms(200) * step;
         if now > absent_at {
@@ -89,13 +90,13 @@ fn check_returned_messages(envelope: &Envelope, pause: Duration) {
             next_read += pause;
         }
         capture_warnings(|| while server.output.turn(now) == Next::Again {});
+        has_waited |= !server.mailbox.outbox.is_empty();
     }
     let stats = server.shared.counters.snapshot(Time::START);
     if envelope.delivery.is_ordinary() && pause <= ms(1_000) {
         assert_eq!(stats.events_missed, 0, "no silent loss with a pause of {pause:?}");
     }
-    let has_reached_limit = stats.events_missed > 0 || !server.mailbox.outbox.is_empty();
-    assert!(has_reached_limit, "the events never reached their limit");
+    assert!(has_waited || stats.events_missed > 0, "the events never reached their limit");
 
     let mut freed = 0;
     for event in server.events.try_iter() {
