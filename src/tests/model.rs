@@ -199,13 +199,14 @@ fn link_keeps_its_promises_under_each_fault() {
     check(revoking());
 }
 
+/// A leap multiplies the states by about ten, which is too much for the scope with a removal. The
+/// simulation removes peers while it leaps.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn link_keeps_its_promises_while_it_leaps() {
     for faults in [Faults::Restarts, Faults::Partitions, Faults::LateFrame, Faults::Leaving] {
         check(Scope { leaps: Some(Side::Sender), ..scope(faults) });
     }
-    check(Scope { leaps: Some(Side::Sender), ..revoking() });
     check(Scope { leaps: Some(Side::Receiver), ..scope(Faults::Leaving) });
 }
 
