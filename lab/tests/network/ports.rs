@@ -83,7 +83,7 @@ fn messages_wait_while_an_http_server_holds_the_port() -> Result<()> {
         for connection in listen(address)?.incoming().take(6) {
             let mut connection = connection?;
             // Some connections only check that a program listens, and stay open without a request.
-            std::thread::spawn(move || {
+            thread::spawn(move || {
                 connection.read_exact(&mut [0; 10])?;
                 connection.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
             });
