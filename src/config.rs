@@ -347,7 +347,7 @@ impl Endpoint {
 
     /// Returns an endpoint on loopback for which the system chooses the port, which no url allows.
     pub(crate) fn any_port() -> Self {
-        std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()
+        SocketAddr::from(([127, 0, 0, 1], 0)).into()
     }
 }
 
