@@ -23,8 +23,8 @@ pub(crate) const MIN_WINDOW: usize = 1 << 20;
 #[non_exhaustive]
 pub enum OnOutage {
     /// The outbox blocks until the peer has been out of reach for the [linger
-    /// time](crate::Builder::linger), and then acts as with `Return`. A restart thus loses nothing,
-    /// and a dead peer holds up the others only once.
+    /// time](crate::Builder::linger), and then acts as with `Return`. A quick restart thus loses
+    /// nothing, and the outbox waits for a dead peer only once.
     ///
     /// So that servers cannot block each other for long, the wait ends sooner in these cases:
     ///
