@@ -97,7 +97,8 @@ impl PeerView {
 
     /// Records that the latest acknowledgement covers something new.
     pub(super) fn note_progress(&mut self) {
-        self.progressed_at = self.status.heard_at;
+        // As with `confirmed_at`, a status from before a pause must not undo `handle_pause`.
+        self.progressed_at = self.progressed_at.max(self.status.heard_at);
     }
 
     pub(super) fn handle_pause(&mut self, pause: Duration) {
