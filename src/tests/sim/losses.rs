@@ -195,6 +195,16 @@ fn messages_wait_again_for_a_reader_of_events_that_has_kept_up_for_a_minute() {
     assert_eq!(missed(site), missed_before);
 }
 
+#[test]
+fn a_pause_does_not_count_as_keeping_up_with_the_events() {
+    for pause in [Duration::ZERO, ms(61_000)] {
+        let site = &mut beside_dead_peer();
+        send_and_read_in_turns(site, 10, 1);
+        site.now += pause;
+        assert_eq!(send_and_read_in_turns(site, 10, 1), Duration::ZERO, "after {pause:?}");
+    }
+}
+
 /// Some applications read their events only until their peers are up.
 #[test]
 fn an_application_that_ignores_its_events_is_blocked_only_for_the_linger_time() {

@@ -213,6 +213,7 @@ impl<T: Copy> ReturnedEvents<T> {
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.read_at += pause;
         self.first_read_due += pause;
+        self.probation_until += pause;
     }
 
     /// Sends the event for a message of this length. Returns `false` if it was dropped instead.
