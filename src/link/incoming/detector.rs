@@ -181,6 +181,11 @@ impl FailureDetector {
     }
 
     pub(super) fn handle_pause(&mut self, pause: Duration) {
+        // A silent peer has no timeout left. Moving the start of its outage would outdate the clues
+        // to its cause.
+        if matches!(self.presence, Presence::Down | Presence::Gone) {
+            return;
+        }
         self.heard_at += pause;
         self.confirmed_at += pause;
     }
