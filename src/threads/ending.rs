@@ -35,8 +35,10 @@ const LAST_FRAMES_TIME: Duration = Duration::from_millis(500);
 /// A call of `Server::drain`, which gives the rest of the server's life a deadline. The protocol
 /// has no state for it: to the peers, the inbox is merely full.
 pub(super) struct Drain {
-    pub(super) stage: DrainStage,
     pub(super) times_out_at: Time,
+    /// Whether the deadline has come before the application ended the server, which therefore shuts
+    /// down by itself.
+    pub(super) has_timed_out: bool,
     /// Until when an outbox may linger for a peer that is away. The application needs the rest of
     /// the timeout to handle its inbox.
     pub(super) lingers_until: Time,
@@ -45,29 +47,12 @@ pub(super) struct Drain {
     _placeholder: Sender<Envelope>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DrainStage {
-    /// The application handles the rest of its inbox. One of the next two stages follows.
-    Handling,
-    /// The application has ended the server in time.
-    Completed,
-    /// The deadline came first, so the server shuts down by itself.
-    TimedOut,
-    /// Another thread was already ending the server, so the drain only bounds that ending.
-    Late,
-}
-
 impl Drain {
-    pub(super) fn start(
-        stage: DrainStage,
-        timeout: Duration,
-        placeholder: Sender<Envelope>,
-        now: Time,
-    ) -> Self {
+    pub(super) fn start(timeout: Duration, placeholder: Sender<Envelope>, now: Time) -> Self {
         let timeout = timeout.min(FOREVER);
         Self {
-            stage,
             times_out_at: now + timeout,
+            has_timed_out: false,
             lingers_until: now + timeout / 4,
             _placeholder: placeholder,
         }
@@ -202,6 +187,8 @@ pub(super) struct Countdown {
     /// is stopping and may restart. That message cannot be revoked, so this field stays the same
     /// even if `ending` changes.
     pub(super) phase: Phase,
+    /// Whether a drain has preceded the ending. One that begins later only bounds the ending.
+    has_drained: bool,
     linger: Duration,
     began_at: Time,
     /// When the output thread learned that this server's inbox is closed. The timeout described at
@@ -233,18 +220,19 @@ enum Patience {
     UntilStuck,
     /// For the linger time, from the beginning of the ending.
     Linger,
-    None,
+    NoWait,
 }
 
 impl Countdown {
     pub(super) fn start(ending: Ending, phase: Phase, linger: Duration, now: Time) -> Self {
-        Self { ending, phase, linger, began_at: now, inbox_closed_at: None }
+        Self { ending, phase, has_drained: false, linger, began_at: now, inbox_closed_at: None }
     }
 
     /// Changes how the server ends, for example because the application calls `shutdown` after it
     /// has dropped its outboxes. The time limits of the new `ending` count from `now`.
-    pub(super) fn switch_to(&mut self, ending: Ending, now: Time) {
+    pub(super) fn switch_to(&mut self, ending: Ending, has_drained: bool, now: Time) {
         self.ending = ending;
+        self.has_drained = has_drained;
         self.began_at = now;
     }
 
@@ -265,8 +253,7 @@ impl Countdown {
         let closed_at = *self.inbox_closed_at.get_or_insert(now);
         let mut end = Time::START;
         for peer in peers {
-            let patience = self.patience(peer, drain.map(|drain| drain.stage));
-            end = end.max(self.gives_up_at(peer, patience));
+            end = end.max(self.gives_up_at(peer, self.patience(peer)));
             if peer.link.peer().lacks_confirmation_of_last_ack() {
                 end = end.max(closed_at + self.linger.max(MIN_CONFIRMATION_TIME));
             }
@@ -284,53 +271,49 @@ impl Countdown {
             Patience::UntilLost => lost_at,
             Patience::UntilStuck => lost_at.min(stuck_at),
             Patience::Linger => lost_at.min(lingered_at),
-            Patience::None => Time::START,
+            Patience::NoWait => Time::START,
         }
     }
 
-    fn patience(&self, peer: AwaitedPeer<'_>, drain: Option<DrainStage>) -> Patience {
-        let link = peer.link;
-        if link.peer().acknowledges_falsely() {
-            // Such a peer can stay up for ever without sending a valid acknowledgement.
-            return Patience::Linger;
-        }
-        let has_drained = matches!(drain, Some(DrainStage::Completed | DrainStage::TimedOut));
+    fn patience(&self, peer: AwaitedPeer<'_>) -> Patience {
+        use Patience::{Linger, NoWait, UntilDeparted, UntilLost, UntilStuck};
+
+        let (view, streams) = (peer.link.peer(), peer.link.streams());
         // A panic does not use the time of its drain, so that the process can soon be restarted.
-        let is_graceful = has_drained && self.ending != Ending::Panic;
-        // A drained server has handled messages that nobody will resend, so its results are worth
-        // waiting for a peer that is stuck, or that restarts at the same time.
-        if is_graceful && link.streams().has_unacknowledged_ordinary() {
-            return Patience::UntilDeparted;
-        }
-        let lacks_messages = link.streams().has_unacknowledged();
-        if !lacks_messages && link.peer().process().is_none() {
+        let is_graceful = self.has_drained && self.ending != Ending::Panic;
+        let lacks_results = is_graceful && streams.has_unacknowledged_ordinary();
+        let lacks_important = streams.has_unacknowledged_worth_any_wait();
+        let lacks_messages = streams.has_unacknowledged();
+        let lacks_goodbye = !peer.link.lifecycle().is_settled();
+        let may_restart = peer.link.lifecycle().awaits_successor(view);
+        let is_unknown = !lacks_messages && view.process().is_none();
+        let is_open = !view.is_inbox_closed();
+
+        // The first row that applies decides.
+        #[rustfmt::skip]
+        let [finish, drained, dropped, shutdown] = match () {
+            // Such a peer can stay up for ever without sending a valid acknowledgement.
+            _ if view.acknowledges_falsely()               => [Linger; 4],
+            // Nobody will resend what a drained server has handled, so its results are worth
+            // waiting for a peer that is stuck, or that restarts at the same time.
+            _ if lacks_results                             => [UntilDeparted; 4],
             // The peer is probably not running, so it gets only one attempt to connect.
-            return if peer.has_failed_to_connect { Patience::None } else { Patience::Linger };
-        }
-        let lacks_goodbye = !link.lifecycle().is_settled();
-        let may_acknowledge = if lacks_messages {
-            !link.peer().is_inbox_closed()
-        } else {
-            lacks_goodbye && link.peer().is_heard()
+            _ if is_unknown && peer.has_failed_to_connect  => [NoWait; 4],
+            _ if is_unknown                                => [Linger; 4],
+
+            _ if lacks_important && is_open       => [UntilLost,  UntilLost,  UntilStuck, Linger],
+            _ if lacks_important                  => [UntilLost,  NoWait,     NoWait,     NoWait],
+            _ if lacks_messages && is_open        => [UntilStuck, UntilStuck, UntilStuck, Linger],
+            _ if lacks_messages                   => [UntilStuck, NoWait,     NoWait,     NoWait],
+            _ if lacks_goodbye && view.is_heard() => [UntilLost,  UntilStuck, UntilStuck, Linger],
+            _ if lacks_goodbye || may_restart     => [UntilLost,  NoWait,     NoWait,     NoWait],
+            _                                     => [NoWait; 4],
         };
         match self.ending {
-            Ending::Leave | Ending::Finish
-                if link.streams().has_unacknowledged_worth_any_wait() =>
-            {
-                Patience::UntilLost
-            }
-            Ending::Leave | Ending::Finish if lacks_messages => Patience::UntilStuck,
-            Ending::Leave | Ending::Finish
-                if lacks_goodbye || link.lifecycle().awaits_successor(link.peer()) =>
-            {
-                Patience::UntilLost
-            }
-            _ if !may_acknowledge => Patience::None,
-            _ if is_graceful && link.streams().has_unacknowledged_worth_any_wait() => {
-                Patience::UntilLost
-            }
-            _ if is_graceful || self.ending == Ending::Drop => Patience::UntilStuck,
-            _ => Patience::Linger,
+            Ending::Leave | Ending::Finish => finish,
+            _ if is_graceful => drained,
+            Ending::Drop => dropped,
+            Ending::Shutdown | Ending::Panic => shutdown,
         }
     }
 }

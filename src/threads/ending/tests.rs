@@ -1,6 +1,6 @@
 //! The table of how long each ending waits for a peer.
 
-use super::Patience::{Linger, UntilDeparted, UntilLost, UntilStuck};
+use super::Patience::{Linger, NoWait, UntilDeparted, UntilLost, UntilStuck};
 use super::*;
 use crate::id::Incarnation;
 use crate::link::frame::{InboxState, StreamId};
@@ -8,7 +8,6 @@ use crate::link::{Limits, PeerStatus, Presence};
 use crate::tests::fixtures::{PEER, at, ends, ms, pack, process};
 
 const LINGER: Duration = ms(5_000);
-const NO_WAIT: Patience = Patience::None;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Peer {
@@ -65,21 +64,17 @@ fn closing_link(peer: Peer, lacks: Lacks, phase: Phase) -> Outgoing {
 /// Checks the patience of `finish`, of a drop and of `shutdown`, in this order.
 #[track_caller]
 fn check(peer: Peer, lacks: Lacks, undrained: [Patience; 3], drained: [Patience; 3]) {
-    let patience = |ending: Ending, drain| {
+    let patience = |ending: Ending, has_drained| {
         let link = &closing_link(peer, lacks, ending.phase());
         let absence = Absence::new(LINGER);
         let has_failed_to_connect = peer == Peer::NotRunning;
         let peer = AwaitedPeer { link, absence, departure: absence, has_failed_to_connect };
-        Countdown::start(ending, ending.phase(), LINGER, at(0)).patience(peer, drain)
+        let countdown = Countdown::start(ending, ending.phase(), LINGER, at(0));
+        Countdown { has_drained, ..countdown }.patience(peer)
     };
     let [plain_finish, _, plain_shutdown] = undrained;
-    assert_eq!(patience(Ending::Leave, None), plain_finish);
-    for (drain, expected) in [
-        (None, undrained),
-        (Some(DrainStage::Late), undrained),
-        (Some(DrainStage::Completed), drained),
-        (Some(DrainStage::TimedOut), drained),
-    ] {
+    assert_eq!(patience(Ending::Leave, false), plain_finish);
+    for (drain, expected) in [(false, undrained), (true, drained)] {
         let endings = [Ending::Finish, Ending::Drop, Ending::Shutdown];
         assert_eq!(endings.map(|ending| patience(ending, drain)), expected, "{peer:?}, {drain:?}");
         assert_eq!(patience(Ending::Panic, drain), plain_shutdown, "{peer:?}, {drain:?}");
@@ -92,7 +87,7 @@ fn a_drain_replaces_the_waits_for_ordinary_messages() {
         check(peer, Lacks::Ordinary, [UntilLost, UntilStuck, Linger], [UntilDeparted; 3]);
     }
     for peer in [Peer::Stopping, Peer::Finished] {
-        check(peer, Lacks::Ordinary, [UntilLost, NO_WAIT, NO_WAIT], [UntilDeparted; 3]);
+        check(peer, Lacks::Ordinary, [UntilLost, NoWait, NoWait], [UntilDeparted; 3]);
     }
 }
 
@@ -118,10 +113,10 @@ fn a_drained_server_waits_for_a_reply_for_as_long_as_its_peer_is_up() {
 fn a_drain_does_not_change_the_wait_to_say_goodbye_to_a_peer_that_is_away() {
     for (peer, expected) in [
         (Peer::NeverHeard, [Linger; 3]),
-        (Peer::NotRunning, [NO_WAIT; 3]),
-        (Peer::Down, [UntilLost, NO_WAIT, NO_WAIT]),
-        (Peer::Stopping, [UntilLost, NO_WAIT, NO_WAIT]),
-        (Peer::Finished, [NO_WAIT; 3]),
+        (Peer::NotRunning, [NoWait; 3]),
+        (Peer::Down, [UntilLost, NoWait, NoWait]),
+        (Peer::Stopping, [UntilLost, NoWait, NoWait]),
+        (Peer::Finished, [NoWait; 3]),
     ] {
         check(peer, Lacks::Goodbye, expected, expected);
     }
@@ -141,6 +136,6 @@ fn each_patience_ends_at_its_own_time() {
         let peer = AwaitedPeer { link, absence, departure: absence, has_failed_to_connect: false };
         let gives_up_at = |patience| countdown.gives_up_at(peer, patience);
         assert_eq!([UntilDeparted, UntilLost, UntilStuck, Linger].map(gives_up_at), expected);
-        assert_eq!(gives_up_at(NO_WAIT), Time::START);
+        assert_eq!(gives_up_at(NoWait), Time::START);
     }
 }
