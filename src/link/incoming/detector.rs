@@ -22,9 +22,6 @@ pub(super) struct FailureDetector {
     heard_at: Time,
     /// The latest time at which the peer is known to have received a frame from this server.
     confirmed_at: Time,
-    /// Whether the application has been told that the link is one-way: this server's frames do not
-    /// reach the peer.
-    one_way: bool,
     /// Whether the application has been told that no frame has ever arrived from the peer.
     absent: bool,
     events: VecDeque<PeerEvent>,
@@ -75,7 +72,6 @@ impl FailureDetector {
             presence: Presence::Awaited,
             heard_at: now,
             confirmed_at: now,
-            one_way: false,
             absent: false,
             events: VecDeque::new(),
         }
@@ -103,21 +99,15 @@ impl FailureDetector {
         self.absent
     }
 
-    /// Returns whether the link has been declared one-way: the peer's frames arrive here, but this
-    /// server's frames do not reach the peer.
-    pub(super) fn is_one_way(&self) -> bool {
-        self.one_way && self.presence == Presence::Up
-    }
-
     /// Returns whether this server's frames seem not to reach the peer. That is so once the peer
     /// reports hearing nothing for half a peer timeout, and at least two heartbeat intervals.
     ///
     /// This check helps to explain to the application why this server gave up on a peer. This
-    /// server can give up before a whole peer timeout has passed, while `is_one_way` is still
-    /// false.
+    /// server can give up before a whole peer timeout has passed, while the peer is not `OneWay`
+    /// yet.
     pub(super) fn lacks_confirmation(&self) -> bool {
         let patience = (self.peer_timeout / 2).max(self.heartbeat * 2);
-        self.is_one_way() || self.heard_at >= self.confirmed_at + patience
+        self.presence == Presence::OneWay || self.heard_at >= self.confirmed_at + patience
     }
 
     /// Records the arrival of a frame from the peer's current process.
@@ -130,7 +120,7 @@ impl FailureDetector {
                 self.confirmed_at = now;
                 Transition::Other
             }
-            Presence::Up | Presence::Left => Transition::None,
+            Presence::Up | Presence::OneWay | Presence::Left => Transition::None,
         }
     }
 
@@ -138,7 +128,6 @@ impl FailureDetector {
         self.presence = Presence::Up;
         self.report(ProcessChange::Up);
         self.confirmed_at = now;
-        self.one_way = false;
         Transition::Up
     }
 
@@ -172,10 +161,10 @@ impl FailureDetector {
     /// the link was one-way and works in both directions again, the peer is reported as up.
     pub(super) fn note_confirmation(&mut self, silence: Duration, now: Time) -> Transition {
         self.confirmed_at = self.confirmed_at.max(now.saturating_sub(silence));
-        if !self.is_one_way() || now >= self.confirmed_at + self.peer_timeout {
+        if self.presence != Presence::OneWay || now >= self.confirmed_at + self.peer_timeout {
             return Transition::None;
         }
-        self.one_way = false;
+        self.presence = Presence::Up;
         self.report(ProcessChange::Up);
         Transition::Other
     }
@@ -200,7 +189,7 @@ impl FailureDetector {
             self.events.push_back(PeerEvent::Absent);
         }
         if self.one_way_at().is_some_and(|due| now >= due) {
-            self.one_way = true;
+            self.presence = Presence::OneWay;
             self.report(ProcessChange::OneWay);
             transition = Transition::Other;
         }
@@ -256,12 +245,11 @@ impl FailureDetector {
 
     /// Returns the time at which to report that this server's frames do not reach the peer.
     fn one_way_at(&self) -> Option<Time> {
-        let two_way = self.presence == Presence::Up && !self.one_way;
         // A link can fail in both directions at about the same time. The right event is then
         // `Down`, not `OneWay`. So require that the peer's frames kept arriving for two heartbeat
         // intervals after `confirmed_at`.
         let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
-        (two_way && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
+        (self.presence == Presence::Up && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
     }
 
     /// Handles the peer's removal from the configuration: forgets whether it was up, and discards
@@ -275,7 +263,6 @@ impl FailureDetector {
     pub(super) fn revive(&mut self, now: Time) {
         self.heard_at = now;
         self.confirmed_at = now;
-        self.one_way = false;
         self.absent = false;
     }
 

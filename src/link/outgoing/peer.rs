@@ -277,8 +277,8 @@ impl PeerView {
     pub(super) fn state(&self) -> PeerState {
         match self.status.presence {
             Presence::Awaited => PeerState::Awaited,
-            Presence::Up if self.status.is_one_way => PeerState::OneWay,
             Presence::Up => PeerState::Up,
+            Presence::OneWay => PeerState::OneWay,
             Presence::Down => PeerState::Down,
             Presence::Left | Presence::Gone => PeerState::Left,
         }
