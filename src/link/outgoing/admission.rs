@@ -62,7 +62,7 @@ impl Admission {
         now: Time,
     ) -> Capacity {
         let availability = match peer.availability(now) {
-            Availability::Receiving if peer.acknowledges_falsely() => Availability::Away,
+            Availability::Receiving if peer.acknowledges_falsely() => Availability::Unreachable,
             availability => availability,
         };
         let fits = queue.fits(bytes, self.window);

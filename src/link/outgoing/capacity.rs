@@ -9,8 +9,8 @@
 //! |---|---|---|---|---|---|
 //! | `Receiving` | queued | waits | no difference | returned if the whole window is full | `WindowFull` |
 //! | `Awaited` | queued | waits | no difference | returned | `PeerDown` |
-//! | `Away` | queued | [`OnOutage`] | does not linger | returned | `PeerDown` |
-//! | `Closed`, `Stopped` | queued | [`OnOutage`] | returned | returned | `InboxClosed` |
+//! | `Unreachable` | queued | [`OnOutage`] | does not linger | returned | `PeerDown` |
+//! | `Closed` | queued | [`OnOutage`] | returned | returned | `InboxClosed` |
 //! | `Removed` | returned | returned | returned | returned | `InboxClosed` |
 //!
 //! To keep delays short, a stream to a receiving peer normally makes envelopes wait before its send
@@ -34,27 +34,19 @@ pub(crate) enum Availability {
     Awaited,
     /// The peer is down or did not come up within the peer timeout, or this server's frames do not
     /// reach it. The cause may be the network, so the peer can come back without having restarted.
-    Away,
-    /// The peer has closed its inbox for good. Frames still get through in both directions.
+    Unreachable,
+    /// The peer's process has closed its inbox for good, and may have ended since.
     Closed,
-    /// The peer's process has ended, or has closed its inbox and become unreachable.
-    Stopped,
     /// The peer has removed this server from its configuration.
     Removed,
 }
 
 impl Availability {
-    /// Returns whether frames get through in both directions. When this server exits or removes the
-    /// peer, it sends the peer a final frame only if they do.
-    pub(crate) fn is_connected(self) -> bool {
-        matches!(self, Self::Receiving | Self::Closed)
-    }
-
     fn return_reason(self) -> ReturnReason {
         match self {
             Self::Receiving => ReturnReason::WindowFull,
-            Self::Awaited | Self::Away => ReturnReason::PeerDown,
-            Self::Closed | Self::Stopped | Self::Removed => ReturnReason::InboxClosed,
+            Self::Awaited | Self::Unreachable => ReturnReason::PeerDown,
+            Self::Closed | Self::Removed => ReturnReason::InboxClosed,
         }
     }
 }
@@ -103,17 +95,17 @@ impl Capacity {
     /// the sender. The table at the top of this file lists all cases.
     #[inline]
     pub(crate) fn verdict(self, delivery: Delivery) -> Verdict {
-        use Availability::{Awaited, Away, Closed, Receiving, Removed, Stopped};
+        use Availability::{Awaited, Closed, Receiving, Removed, Unreachable};
         let returned = Verdict::Return(self.availability.return_reason());
         match self.availability {
             Removed => returned,
-            Closed | Stopped if delivery.is_for_one_process() => returned,
-            Awaited | Away if delivery.never_waits() => returned,
+            Closed if delivery.is_for_one_process() => returned,
+            Awaited | Unreachable if delivery.never_waits() => returned,
             _ if self.has_space => Verdict::Queue,
             Receiving if delivery.never_waits() && self.fits => Verdict::Queue,
             Receiving if delivery.never_waits() => returned,
             Receiving | Awaited => Verdict::Wait,
-            Away | Closed | Stopped => match self.on_outage {
+            Unreachable | Closed => match self.on_outage {
                 OnOutage::Return => returned,
                 OnOutage::Linger if delivery.is_for_one_process() => returned,
                 OnOutage::Linger | OnOutage::Wait => Verdict::Wait,
@@ -124,7 +116,7 @@ impl Capacity {
 
 #[cfg(test)]
 mod tests {
-    use super::Availability::{Awaited, Away, Closed, Receiving, Removed, Stopped};
+    use super::Availability::{Awaited, Closed, Receiving, Removed, Unreachable};
     use super::*;
 
     fn without_space(availability: Availability, on_outage: OnOutage) -> Capacity {
@@ -138,9 +130,8 @@ mod tests {
         for (availability, when_returning, when_waiting) in [
             (Receiving, Verdict::Wait, Verdict::Wait),
             (Awaited, Verdict::Wait, Verdict::Wait),
-            (Away, down, Verdict::Wait),
+            (Unreachable, down, Verdict::Wait),
             (Closed, closed, Verdict::Wait),
-            (Stopped, closed, Verdict::Wait),
             (Removed, closed, closed),
         ] {
             let verdict = |option| without_space(availability, option).verdict(Delivery::NONE);
@@ -152,7 +143,7 @@ mod tests {
 
     #[test]
     fn an_envelope_with_or_return_never_waits() {
-        for availability in [Receiving, Awaited, Away, Closed, Stopped, Removed] {
+        for availability in [Receiving, Awaited, Unreachable, Closed, Removed] {
             let verdict = without_space(availability, OnOutage::Wait).verdict(Delivery::OR_RETURN);
             assert!(matches!(verdict, Verdict::Return(_)), "{availability:?}");
         }
@@ -167,7 +158,8 @@ mod tests {
 
     #[test]
     fn an_envelope_for_one_process_does_not_linger() {
-        let verdict = without_space(Away, OnOutage::Linger).verdict(Delivery::FOR_INCARNATION);
+        let verdict =
+            without_space(Unreachable, OnOutage::Linger).verdict(Delivery::FOR_INCARNATION);
         assert_eq!(verdict, Verdict::Return(ReturnReason::PeerDown));
     }
 
@@ -175,8 +167,7 @@ mod tests {
     fn an_envelope_for_one_process_waits_only_if_that_process_may_come_back() {
         let verdict =
             |state| without_space(state, OnOutage::Wait).verdict(Delivery::FOR_INCARNATION);
-        assert_eq!(verdict(Away), Verdict::Wait);
+        assert_eq!(verdict(Unreachable), Verdict::Wait);
         assert_eq!(verdict(Closed), Verdict::Return(ReturnReason::InboxClosed));
-        assert_eq!(verdict(Stopped), Verdict::Return(ReturnReason::InboxClosed));
     }
 }

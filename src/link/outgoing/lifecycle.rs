@@ -90,10 +90,10 @@ impl Lifecycle {
     /// If this server is leaving, suspends the delivery of its last messages and its goodbye while
     /// the peer's inbox is closed and cannot take them. Resumes it when the inbox is open again.
     pub(super) fn follow_inbox(&mut self, peer: &PeerView) {
-        if peer.is_open() {
-            self.advance(LinkEvent::PeerInboxOpen);
-        } else {
+        if peer.is_inbox_closed() {
             self.advance(LinkEvent::PeerInboxClosed);
+        } else {
+            self.advance(LinkEvent::PeerInboxOpen);
         }
     }
 

@@ -44,6 +44,19 @@ pub(super) struct PeerChange {
     pub(super) accepts_less: bool,
 }
 
+/// Whether a peer uses up the linger time that it has to come back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Whereabouts {
+    /// The peer receives, or is still awaited.
+    Present,
+    /// The peer has closed its inbox, and its process is still shutting down. That must not use up
+    /// the time for its restart.
+    Stopping,
+    /// The peer never came up in time, is down, gets no frames from this server, or has closed its
+    /// inbox. This is what the documentation calls *away*.
+    Away,
+}
+
 impl PeerView {
     pub(super) fn new(own: IncarnationNumber, limits: &Limits, now: Time) -> Self {
         Self {
@@ -112,17 +125,29 @@ impl PeerView {
     }
 
     pub(crate) fn availability(&self, now: Time) -> Availability {
-        let is_reachable = self.is_reachable(now);
-        let is_two_way = is_reachable && self.is_heard();
-        let is_awaited = is_reachable && self.status.presence == Presence::Awaited;
         match self.inbox() {
-            InboxState::Open if is_two_way => Availability::Receiving,
-            InboxState::Open if is_awaited => Availability::Awaited,
-            InboxState::Open => Availability::Away,
-            InboxState::Closed if is_two_way => Availability::Closed,
-            InboxState::Closed | InboxState::Ended => Availability::Stopped,
+            InboxState::Open if !self.is_reachable(now) => Availability::Unreachable,
+            InboxState::Open if self.is_heard() => Availability::Receiving,
+            InboxState::Open if self.status.presence == Presence::Awaited => Availability::Awaited,
+            InboxState::Open => Availability::Unreachable,
+            InboxState::Closed | InboxState::Ended => Availability::Closed,
             InboxState::Removed => Availability::Removed,
         }
+    }
+
+    pub(crate) fn whereabouts(&self, now: Time) -> Whereabouts {
+        match self.availability(now) {
+            _ if self.status.is_unreached_since_start => Whereabouts::Away,
+            Availability::Receiving | Availability::Awaited => Whereabouts::Present,
+            _ if self.is_stopping() && self.is_connected(now) => Whereabouts::Stopping,
+            _ => Whereabouts::Away,
+        }
+    }
+
+    /// Returns whether frames get through in both directions. When this server exits or removes the
+    /// peer, it sends the peer a final frame only if they do.
+    pub(crate) fn is_connected(&self, now: Time) -> bool {
+        self.is_heard() && self.is_reachable(now) && !self.inbox().is_disconnected()
     }
 
     /// Returns the incarnation number of the peer's current process, or `None` if no frame has
@@ -133,7 +158,7 @@ impl PeerView {
 
     /// Whether the peer's current process has stopped accepting envelopes.
     pub(crate) fn is_inbox_closed(&self) -> bool {
-        !self.is_open()
+        self.inbox() != InboxState::Open
     }
 
     /// Returns whether the envelope is addressed to the wrong process of the peer.
@@ -153,20 +178,6 @@ impl PeerView {
             InboxState::Ended => true,
             InboxState::Closed => self.status.presence == Presence::Gone,
             InboxState::Open | InboxState::Removed => false,
-        }
-    }
-
-    /// Returns whether this server should start counting down the time after which it gives up on
-    /// sending to the peer. That is so if the peer never came up in time, is down, gets no frames
-    /// from this server, or has closed its inbox.
-    ///
-    /// The countdown gives the peer time to restart. It therefore does not start while the peer's
-    /// old process is still shutting down, although that process has closed its inbox.
-    pub(crate) fn is_away(&self, now: Time) -> bool {
-        match self.availability(now) {
-            Availability::Receiving | Availability::Awaited => self.status.is_unreached_since_start,
-            Availability::Closed => !self.is_stopping() || self.status.is_unreached_since_start,
-            Availability::Away | Availability::Stopped | Availability::Removed => true,
         }
     }
 
@@ -227,8 +238,8 @@ impl PeerView {
 
     /// Returns whether payloads are worth sending: frames from the peer are arriving, and its inbox
     /// is open.
-    pub(super) fn accepts_payloads(&self) -> bool {
-        self.is_heard() && self.is_open()
+    pub(crate) fn accepts_payloads(&self) -> bool {
+        self.is_heard() && !self.is_inbox_closed()
     }
 
     /// Returns whether frames from this server have reached the peer within the last peer timeout.
@@ -256,22 +267,12 @@ impl PeerView {
         }
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        self.inbox() == InboxState::Open
-    }
-
-    /// Returns whether the peer has announced that it has ended, or that it has removed this server
-    /// from its configuration.
-    pub(super) fn is_disconnected(&self) -> bool {
-        self.inbox().is_disconnected()
-    }
-
     /// Returns whether this server should stay until the peer confirms its final acknowledgement.
     ///
     /// After this server closes its inbox, it tells the peer which messages arrived. Without that
     /// news, the peer might count delivered messages as undelivered.
     pub(crate) fn lacks_confirmation_of_last_ack(&self) -> bool {
-        self.is_heard() && !self.has_last_ack && !self.is_disconnected()
+        self.is_heard() && !self.has_last_ack && !self.inbox().is_disconnected()
     }
 
     pub(super) fn state(&self) -> PeerState {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::link::frame::{Progress, STREAMS};
-use crate::link::{Availability, PeerView};
+use crate::link::{PeerView, Whereabouts};
 use crate::time::Time;
 
 /// The timer of the wait for one peer.
@@ -17,7 +17,7 @@ pub(super) struct Lingering {
     heartbeat: Duration,
     /// The part of the linger time that earlier absences have not used up.
     unused: Duration,
-    stage: Stage,
+    stage: Whereabouts,
     /// When the stage began.
     since: Time,
     /// How far this server has received the streams of a stopping peer, and when that last changed.
@@ -27,21 +27,13 @@ pub(super) struct Lingering {
     ends_at: Option<Time>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    Present,
-    /// The peer has closed its inbox, and its process is still shutting down.
-    Stopping,
-    Away,
-}
-
 impl Lingering {
     pub(super) fn new(linger: Duration, heartbeat: Duration, now: Time) -> Self {
         Self {
             linger,
             heartbeat,
             unused: linger,
-            stage: Stage::Present,
+            stage: Whereabouts::Present,
             since: now,
             taken: [Progress::NONE; STREAMS],
             taken_at: now,
@@ -55,10 +47,10 @@ impl Lingering {
         let was_over = self.is_over(now);
         self.follow_stage(peer, now);
         self.ends_at = match self.stage {
-            Stage::Present => None,
+            Whereabouts::Present => None,
             _ if was_over || peer.has_finished() => Some(now),
-            Stage::Stopping => Some(self.end_of_stop(peer, now).min(deadline)),
-            Stage::Away => Some((self.since + self.unused).min(deadline)),
+            Whereabouts::Stopping => Some(self.end_of_stop(peer, now).min(deadline)),
+            Whereabouts::Away => Some((self.since + self.unused).min(deadline)),
         };
         self.is_over(now)
     }
@@ -68,24 +60,20 @@ impl Lingering {
     }
 
     fn follow_stage(&mut self, peer: &PeerView, now: Time) {
-        let stage = match peer.availability(now) {
-            _ if peer.is_away(now) => Stage::Away,
-            Availability::Closed => Stage::Stopping,
-            _ => Stage::Present,
-        };
+        let stage = peer.whereabouts(now);
         if stage == self.stage {
             return;
         }
         let began_at = match stage {
             // The silence before the absence was noticed counts as part of it.
-            Stage::Away => peer.confirmed_at().max(self.since).min(now),
-            Stage::Present | Stage::Stopping => now,
+            Whereabouts::Away => peer.confirmed_at().max(self.since).min(now),
+            Whereabouts::Present | Whereabouts::Stopping => now,
         };
         let lasted = began_at - self.since;
         match self.stage {
-            Stage::Present if lasted >= self.linger => self.unused = self.linger,
-            Stage::Away => self.unused = self.unused.saturating_sub(lasted),
-            Stage::Present | Stage::Stopping => {}
+            Whereabouts::Present if lasted >= self.linger => self.unused = self.linger,
+            Whereabouts::Away => self.unused = self.unused.saturating_sub(lasted),
+            Whereabouts::Present | Whereabouts::Stopping => {}
         }
         self.stage = stage;
         self.since = began_at;
