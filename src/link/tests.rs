@@ -123,7 +123,7 @@ fn the_goodbye_follows_the_acknowledgement_of_the_last_message() {
             "A: heartbeat, acknowledges 0, finished, my inbox is closed, settled",
         ]
     );
-    assert!(pair.b.incoming.has_finished());
+    assert!(pair.b.incoming.has_finished_sending());
 
     // Nothing keeps A any longer, so it exits.
     assert!(pair.a.outgoing.lifecycle().is_settled());
@@ -152,7 +152,7 @@ fn a_flag_replaces_the_goodbye_if_the_inbox_of_the_peer_is_closed() {
         pair.exchange(),
         ["A: heartbeat, acknowledges 0, finished, your inbox is closed, settled"]
     );
-    assert!(pair.b.incoming.has_finished());
+    assert!(pair.b.incoming.has_finished_sending());
 }
 
 #[test]

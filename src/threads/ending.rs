@@ -98,8 +98,14 @@ impl Ending {
 /// Measures how long a peer has been unable to send or receive. After `Builder::linger` (5 s by
 /// default), the peer is *lost*: this server no longer waits for it before exiting.
 ///
-/// The input and output threads measure this separately, because only one direction may be
-/// affected. For example, a peer may have closed its inbox and still be sending.
+/// Four timers measure the linger time for each peer, because the documentation promises four waits:
+///
+/// | timer | bounds the wait of | runs while the peer | starts anew |
+/// |---|---|---|---|
+/// | `PeerSender::lingering` | an outbox | is away, or stopping | once it has stayed for the linger time |
+/// | `PeerSender::absence` | an ending | is away | once it is present, or takes a message |
+/// | `PeerSender::departure` | an ending after a drain | is silent, stopping or without an inbox | once it is none of these |
+/// | `PeerReceiver::absence` | the inbox | cannot send to this server | once it can |
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Absence {
     linger: Duration,

@@ -173,7 +173,7 @@ impl PeerView {
 
     /// Returns whether the peer's process has ended in order. Its last frame, which says so, can
     /// be lost. So it also counts if the peer has closed its inbox, left, and fallen silent.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub(crate) fn has_exited(&self) -> bool {
         match self.inbox() {
             InboxState::Ended => true,
             InboxState::Closed => self.status.presence == Presence::Gone,
@@ -187,7 +187,7 @@ impl PeerView {
     }
 
     /// Returns whether the peer has finished for good, and has closed its inbox.
-    pub(crate) fn has_finished(&self) -> bool {
+    pub(crate) fn has_finished_and_closed(&self) -> bool {
         self.status.phase == Phase::Finished && self.is_inbox_closed()
     }
 
@@ -198,7 +198,7 @@ impl PeerView {
 
     /// Returns whether a stopping peer has nothing more to say. Its goodbye follows its last
     /// answer, but can precede its last acknowledgement, so this waits for both, or for silence.
-    pub(crate) fn has_stopped(&self) -> bool {
+    pub(crate) fn has_completed_stop(&self) -> bool {
         self.is_stopping() && self.has_left() && !self.accepts_payloads()
     }
 

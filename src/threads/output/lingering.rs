@@ -48,7 +48,7 @@ impl Lingering {
         self.follow_stage(peer, now);
         self.ends_at = match self.stage {
             Whereabouts::Present => None,
-            _ if was_over || peer.has_finished() => Some(now),
+            _ if was_over || peer.has_finished_and_closed() => Some(now),
             Whereabouts::Stopping => Some(self.end_of_stop(peer, now).min(deadline)),
             Whereabouts::Away => Some((self.since + self.unused).min(deadline)),
         };

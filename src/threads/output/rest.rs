@@ -30,7 +30,7 @@ impl Rest {
     /// Returns whether a rest should follow an attempt to connect that has failed with `cause`.
     pub(super) fn is_due(link: &Outgoing, cause: ConnectionFailure, now: Time) -> bool {
         let is_server_running = matches!(cause, ConnectionFailure::Keys(_));
-        link.peer().has_ended()
+        link.peer().has_exited()
             && now >= link.peer().confirmed_at() + RESTART_TIME
             && !is_server_running
     }
@@ -44,7 +44,7 @@ impl Rest {
     /// Any new rejection ends the rest, because the peer may have returned with a wrong key or
     /// cluster name. Both servers need this server's attempts in order to diagnose that.
     pub(super) fn is_over(self, link: &Outgoing, rejections: u64, now: Time) -> bool {
-        now >= self.until || !link.peer().has_ended() || rejections > self.rejections
+        now >= self.until || !link.peer().has_exited() || rejections > self.rejections
     }
 
     /// Returns the time at which to call [`is_over`](Self::is_over) again.

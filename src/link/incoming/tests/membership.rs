@@ -69,13 +69,13 @@ fn goodbye_of_a_removal_does_not_count_as_finished_when_the_peer_ends_later() {
     assert_eq!(events(&mut incoming), [UP, LEFT]);
 
     incoming.receive(finishing(batch(2)), 3);
-    assert!(!incoming.has_finished());
+    assert!(!incoming.has_finished_sending());
     assert_eq!(events(&mut incoming), [UP]);
 
     incoming.pop_next(at(4));
     incoming.receive(finishing(goodbye(3)), 5);
     incoming.pop_next(at(6));
-    assert!(incoming.has_finished());
+    assert!(incoming.has_finished_sending());
     assert_eq!(events(&mut incoming), [FINISHED]);
 }
 
@@ -87,7 +87,7 @@ fn goodbye_of_a_removal_does_not_count_as_finished_when_it_is_read_late() {
     incoming.receive(resumed(2), 2);
     incoming.receive(finishing(batch(2)), 3);
     incoming.pop_next(at(4));
-    assert!(!incoming.has_finished());
+    assert!(!incoming.has_finished_sending());
     assert_eq!(events(&mut incoming), [UP, LEFT, UP]);
 }
 
@@ -161,7 +161,7 @@ fn peer_that_is_added_again_has_still_finished() {
     incoming.pop_next(at(2));
     incoming.retire();
     incoming.revive(at(10));
-    assert!(incoming.has_finished());
+    assert!(incoming.has_finished_sending());
     incoming.receive(finishing(heartbeat(2)), 11);
     assert_eq!(events(&mut incoming), [UP, FINISHED]);
 }

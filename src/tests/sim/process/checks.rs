@@ -110,7 +110,11 @@ impl Process {
             return;
         }
         assert_eq!(mode, Mode::Plain, "{} lingers for one process of {peer}", self.id);
-        assert!(!link.peer().has_finished(), "{peer} has finished, and blocks {}", self.id);
+        assert!(
+            !link.peer().has_finished_and_closed(),
+            "{peer} has finished, and blocks {}",
+            self.id
+        );
         let since = self.unavailable_since[&peer].max(awake);
         assert!(now <= since + MAX_WAIT, "bounded memory: {} lingers on for {peer}", self.id);
     }

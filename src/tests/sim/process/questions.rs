@@ -309,7 +309,8 @@ impl Process {
         let link =
             links.find(|link| link.peer().process().is_some_and(|it| it.to_wire() == process));
         let is_known = |link: &Outgoing| {
-            link.peer().has_stopped() || link.peer().has_finished() && link.peer().has_left()
+            link.peer().has_completed_stop()
+                || link.peer().has_finished_and_closed() && link.peer().has_left()
         };
         let mut links = self.input.logic.iter().flat_map(Input::links);
         let has_closed = links.any(|link| link.ends().peer == peer && link.has_peer_closed_inbox());
