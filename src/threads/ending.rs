@@ -214,19 +214,19 @@ pub(super) struct AwaitedPeer<'a> {
     pub(super) has_failed_to_connect: bool,
 }
 
-/// How long an ending server waits for a peer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How long an ending server waits for a peer, from the shortest wait to the longest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Patience {
+    NoWait,
+    /// For the linger time, from the beginning of the ending.
+    Linger,
+    /// Until the peer has acknowledged nothing new for the linger time.
+    UntilStuck,
+    UntilLost,
     /// For as long as the peer is heard and has an open inbox. Otherwise for the linger time, from
     /// its departure or from the beginning of the ending, whichever is later. Only this wait goes
     /// on for a lost peer, which may be restarting just now.
     UntilDeparted,
-    UntilLost,
-    /// Until the peer has acknowledged nothing new for the linger time.
-    UntilStuck,
-    /// For the linger time, from the beginning of the ending.
-    Linger,
-    NoWait,
 }
 
 impl Countdown {
@@ -281,46 +281,46 @@ impl Countdown {
         }
     }
 
+    /// Returns the shorter of two waits: what the peer's lack is worth, and what the ending allows.
     fn patience(&self, peer: AwaitedPeer<'_>) -> Patience {
         use Patience::{Linger, NoWait, UntilDeparted, UntilLost, UntilStuck};
 
-        let (view, streams) = (peer.link.peer(), peer.link.streams());
+        let link = peer.link;
+        if link.peer().acknowledges_falsely() {
+            // Such a peer can stay up for ever without sending a valid acknowledgement.
+            return Linger;
+        }
         // A panic does not use the time of its drain, so that the process can soon be restarted.
         let is_graceful = self.has_drained && self.ending != Ending::Panic;
-        let lacks_results = is_graceful && streams.has_unacknowledged_ordinary();
-        let lacks_important = streams.has_unacknowledged_worth_any_wait();
-        let lacks_messages = streams.has_unacknowledged();
-        let lacks_goodbye = !peer.link.lifecycle().is_settled();
-        let may_restart = peer.link.lifecycle().awaits_successor(view);
-        let is_unknown = !lacks_messages && view.process().is_none();
-        let is_open = !view.is_inbox_closed();
-
-        // The first row that applies decides.
-        #[rustfmt::skip]
-        let [finish, drained, dropped, shutdown] = match () {
-            // Such a peer can stay up for ever without sending a valid acknowledgement.
-            _ if view.acknowledges_falsely()               => [Linger; 4],
-            // Nobody will resend what a drained server has handled, so its results are worth
-            // waiting for a peer that is stuck, or that restarts at the same time.
-            _ if lacks_results                             => [UntilDeparted; 4],
-            // The peer is probably not running, so it gets only one attempt to connect.
-            _ if is_unknown && peer.has_failed_to_connect  => [NoWait; 4],
-            _ if is_unknown                                => [Linger; 4],
-
-            _ if lacks_important && is_open       => [UntilLost,  UntilLost,  UntilStuck, Linger],
-            _ if lacks_important                  => [UntilLost,  NoWait,     NoWait,     NoWait],
-            _ if lacks_messages && is_open        => [UntilStuck, UntilStuck, UntilStuck, Linger],
-            _ if lacks_messages                   => [UntilStuck, NoWait,     NoWait,     NoWait],
-            _ if lacks_goodbye && view.is_heard() => [UntilLost,  UntilStuck, UntilStuck, Linger],
-            _ if lacks_goodbye || may_restart     => [UntilLost,  NoWait,     NoWait,     NoWait],
-            _                                     => [NoWait; 4],
-        };
-        match self.ending {
-            Ending::Leave | Ending::Finish => finish,
-            _ if is_graceful => drained,
-            Ending::Drop => dropped,
-            Ending::Shutdown | Ending::Panic => shutdown,
+        // A drained server has handled messages that nobody will resend, so its results are worth
+        // waiting for a peer that is stuck, or that restarts at the same time.
+        if is_graceful && link.streams().has_unacknowledged_ordinary() {
+            return UntilDeparted;
         }
+        let lacks_messages = link.streams().has_unacknowledged();
+        if !lacks_messages && link.peer().process().is_none() {
+            // The peer is probably not running, so it gets only one attempt to connect.
+            return if peer.has_failed_to_connect { NoWait } else { Linger };
+        }
+        let lacks_goodbye = !link.lifecycle().is_settled();
+        let may_acknowledge = if lacks_messages {
+            !link.peer().is_inbox_closed()
+        } else {
+            lacks_goodbye && link.peer().is_heard()
+        };
+        let worth = match () {
+            _ if link.streams().has_unacknowledged_worth_any_wait() => UntilLost,
+            _ if lacks_messages => UntilStuck,
+            _ if lacks_goodbye || link.lifecycle().awaits_successor(link.peer()) => UntilLost,
+            _ => NoWait,
+        };
+        worth.min(match self.ending {
+            Ending::Leave | Ending::Finish => UntilLost,
+            _ if !may_acknowledge => NoWait,
+            _ if is_graceful => UntilLost,
+            Ending::Drop => UntilStuck,
+            Ending::Shutdown | Ending::Panic => Linger,
+        })
     }
 }
 
