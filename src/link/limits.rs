@@ -28,7 +28,8 @@ pub enum OnOutage {
     ///
     /// So that servers cannot block each other for long, the wait ends sooner in these cases:
     ///
-    /// - Absences add up until the peer has stayed for the linger time, as in a crash loop.
+    /// - Absences add up until the peer has stayed for the linger time, as in a crash loop. So do
+    ///   the times that it takes to shut down.
     /// - A peer that is still shutting down gets at most the linger time to exit. If it has messages
     ///   for this server, which takes none of them, it gets one
     ///   [heartbeat](crate::Builder::heartbeat) interval.

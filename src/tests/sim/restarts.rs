@@ -146,6 +146,27 @@ fn a_crash_loop_gets_the_linger_time_only_once() {
     assert!(pause < LINGER + 12 * ms(600), "{pause:?}");
 }
 
+/// Each process of server 2 fails at once, and then waits the linger time for the dead server 4.
+#[test]
+fn a_crash_loop_with_slow_exits_gets_the_linger_time_only_once() {
+    let four = Pid::new(4);
+    let mut site = Site::new(4);
+    site.kill(four);
+    let mut steps = 0;
+    let pause = pause_of_bystander(&mut site, |site, _| {
+        steps += 1;
+        site.read(TWO, usize::MAX);
+        if !site.runs(TWO) {
+            site.start(TWO);
+            steps = 0;
+        } else if steps == 30 {
+            site.send(TWO, Envelope::to(four, "register"));
+            site.end(TWO, Ending::Drop);
+        }
+    });
+    assert!(pause < LINGER * 2, "{pause:?}");
+}
+
 /// Server 2 has more messages for server 4 than that reads, so its stop takes the whole timeout.
 #[test]
 fn a_peer_that_takes_long_to_stop_gets_at_most_the_linger_time() {

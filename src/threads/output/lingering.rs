@@ -17,6 +17,8 @@ pub(super) struct Lingering {
     heartbeat: Duration,
     /// The part of the linger time that earlier absences have not used up.
     unused: Duration,
+    /// The same for earlier stops, because a process that fails can take long to exit.
+    unused_for_stops: Duration,
     stage: Whereabouts,
     /// When the stage began.
     since: Time,
@@ -33,6 +35,7 @@ impl Lingering {
             linger,
             heartbeat,
             unused: linger,
+            unused_for_stops: linger,
             stage: Whereabouts::Present,
             since: now,
             taken: [Progress::NONE; STREAMS],
@@ -71,9 +74,13 @@ impl Lingering {
         };
         let lasted = began_at - self.since;
         match self.stage {
-            Whereabouts::Present if lasted >= self.linger => self.unused = self.linger,
+            Whereabouts::Present if lasted >= self.linger => {
+                self.unused = self.linger;
+                self.unused_for_stops = self.linger;
+            }
+            Whereabouts::Present => {}
+            Whereabouts::Stopping => self.unused_for_stops = self.unused_for_stops.saturating_sub(lasted),
             Whereabouts::Away => self.unused = self.unused.saturating_sub(lasted),
-            Whereabouts::Present | Whereabouts::Stopping => {}
         }
         self.stage = stage;
         self.since = began_at;
@@ -84,7 +91,7 @@ impl Lingering {
     /// That peer may be waiting for a third server, which waits for this one. Or it waits for this
     /// server to take its last messages, while this server's reader waits for the outbox.
     fn end_of_stop(&mut self, peer: &PeerView, now: Time) -> Time {
-        let lingered_at = self.since + self.linger;
+        let lingered_at = self.since + self.unused_for_stops;
         if peer.has_left() {
             return lingered_at;
         }
