@@ -6,6 +6,7 @@ use super::plan::{HEARTBEAT, LINGER};
 use super::site::{ONE, STEP, Site, THREE, TWO, kib};
 use crate::event::{Event, ReturnReason};
 use crate::id::Pid;
+use crate::link::OnOutage;
 use crate::message::Envelope;
 use crate::report::Loss;
 use crate::server::conclusion::Conclusion;
@@ -148,6 +149,17 @@ fn the_wait_for_a_slow_reader_of_events_holds_up_no_outbox_to_a_healthy_peer() {
         }
     });
     assert!(site.server(ONE).mailbox.outbox.is_full());
+}
+
+#[test]
+fn a_slow_reader_of_events_holds_up_nothing_if_a_delay_is_worse_than_a_loss() {
+    let site = &mut Site::with_options(3, |options| {
+        options.outbox_capacity = 50;
+        options.limits.on_outage = OnOutage::Return;
+    });
+    site.kill(TWO);
+    site.run_for(HEARTBEAT, |_| {});
+    assert_eq!(send_and_read_in_turns(site, 10, 1), Duration::ZERO);
 }
 
 /// Lets one thread of server 1 send a message of 1 MiB to the dead peer in each step, and take up to

@@ -13,7 +13,7 @@ use super::plan::{HEARTBEAT, PEER_TIMEOUT, Plan, up_to};
 use super::runner::{capture_warnings, run_seeds, seeds};
 use super::world::World;
 use crate::event::Event;
-use crate::link::Limits;
+use crate::link::{Limits, OnOutage};
 use crate::message::Envelope;
 use crate::tests::fixtures::{OWN, PEER, assemble, ms, options};
 use crate::threads::output::Next;
@@ -74,7 +74,8 @@ fn returned_messages_stay_bounded_at_every_pace_of_their_reader() {
 /// The server runs without a [`World`], whose audit has to see each event at once.
 fn check_returned_messages(envelope: &Envelope, pause: Duration) {
     const WINDOW: usize = 1 << 20;
-    let limits = Limits { window: WINDOW, max_message: 1 << 20, ..Limits::TEST };
+    let on_outage = OnOutage::Linger;
+    let limits = Limits { window: WINDOW, max_message: 1 << 20, on_outage, ..Limits::TEST };
     let options = ServerOptions { limits, outbox_capacity: 20, ..options() };
     let (mut server, _departures, _) = assemble(options, unbounded(), Time::START);
 

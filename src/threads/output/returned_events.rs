@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::event::Event;
+use crate::link::OnOutage;
 use crate::link::frame::STREAMS;
 use crate::threads::counters::Counters;
 use crate::threads::events::EventChannel;
@@ -56,6 +57,8 @@ pub(super) struct ReturnedEvents<T> {
     channel: Arc<EventChannel>,
     counters: Arc<Counters>,
     window: usize,
+    /// Whether messages may wait for the application. `OnOutage::Return` prefers a loss to a delay.
+    may_wait: bool,
     /// The events that the application might not have read yet.
     unread: VecDeque<Unread<T>>,
     unread_bytes: usize,
@@ -98,6 +101,7 @@ impl<T: Copy> ReturnedEvents<T> {
             channel: shared.event_channel(),
             counters: Arc::clone(&shared.counters),
             window: shared.options.limits.window.max(MIN_WINDOW),
+            may_wait: shared.options.limits.on_outage != OnOutage::Return,
             unread: VecDeque::new(),
             unread_bytes: 0,
             read_at: Time::START,
@@ -126,7 +130,7 @@ impl<T: Copy> ReturnedEvents<T> {
             if self.was_read { now >= self.probation_until } else { now < self.first_read_due };
         self.turn = if is_ignored {
             Turn::Ignored
-        } else if is_awaited {
+        } else if is_awaited && self.may_wait {
             Turn::AwaitsReader
         } else {
             Turn::Drops
