@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::capacity::Availability;
+use super::leaps::without_leaps;
 use crate::id::IncarnationNumber;
 use crate::link::frame::{Acknowledgement, InboxState, Phase, Progress, STREAMS, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
@@ -202,9 +203,9 @@ impl PeerView {
         self.is_stopping() && self.has_left() && !self.accepts_payloads()
     }
 
-    /// Returns how far this server has received the peer's streams.
+    /// Returns a value that changes whenever this server receives more of the peer's streams.
     pub(crate) fn taken(&self) -> [Progress; STREAMS] {
-        self.status.ack_to_send.streams
+        self.status.ack_to_send.streams.map(without_leaps)
     }
 
     /// Returns whether the input thread has reported that this server's inbox is closed. If so,

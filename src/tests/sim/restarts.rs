@@ -212,6 +212,26 @@ fn a_stopping_peer_delivers_its_backlog_to_a_server_that_responds_in_its_loop() 
     }
 }
 
+/// Server 1 reads nothing, so the only news in the frames of server 2 are its frequent leaps.
+#[test]
+fn the_leaps_of_a_stopping_peer_do_not_prolong_the_wait() {
+    let mut site = Site::with_options(2, |options| {
+        options.inbox_capacity = 1;
+        if options.own == TWO {
+            options.limits.heartbeat = HEARTBEAT / 5;
+        }
+    });
+    for _ in 0..10 {
+        assert!(site.send(TWO, Envelope::to(ONE, "request")));
+    }
+    site.end(TWO, Ending::Shutdown);
+    let result = kib(256);
+    site.run_for(HEARTBEAT + ms(200), |site| {
+        site.send(ONE, Envelope::to(TWO, result.clone()));
+    });
+    assert!(site.returned(ONE, TWO) > 0);
+}
+
 /// Server 1 takes 3 s to read the last messages of server 2, while it floods that server.
 #[test]
 fn a_stopping_peer_whose_messages_are_being_read_gets_more_than_a_heartbeat_interval() {
