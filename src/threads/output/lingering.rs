@@ -35,7 +35,7 @@ impl Lingering {
             linger,
             heartbeat,
             unused: linger,
-            unused_for_stops: linger,
+            unused_for_stops: linger - linger / 5,
             stage: Whereabouts::Present,
             since: now,
             taken: [Progress::NONE; STREAMS],
@@ -76,7 +76,7 @@ impl Lingering {
         match self.stage {
             Whereabouts::Present if lasted >= self.linger => {
                 self.unused = self.linger;
-                self.unused_for_stops = self.linger;
+                self.unused_for_stops = self.linger - self.linger / 5;
             }
             Whereabouts::Present => {}
             Whereabouts::Stopping => self.unused_for_stops = self.unused_for_stops.saturating_sub(lasted),
