@@ -1,22 +1,23 @@
 //! Chooses the next frame of a link, and builds its header.
 
+use super::congestion::CongestionWindow;
 use super::heartbeats::Heartbeats;
 use super::leaps::Leaps;
 use super::lifecycle::Lifecycle;
 use super::pacer::{Pacer, Transmission};
 use super::peer::{PeerChange, PeerView};
 use super::streams::Streams;
-use crate::link::frame::{Frame, Header, Missed, Payload, Stamp, StreamId};
+use crate::link::frame::{Acknowledgement, Frame, Header, Missed, Payload, Stamp, StreamId};
 use crate::link::{AckTiming, Ends, Limits};
 use crate::time::Time;
 
 /// Sends payloads as the [`Pacer`] allows, and otherwise the heartbeats that are due.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Transmitter {
-    pub(super) ends: Ends,
-    pub(super) limits: Limits,
-    pub(super) pacer: Pacer,
-    pub(super) heartbeats: Heartbeats,
+    ends: Ends,
+    limits: Limits,
+    pacer: Pacer,
+    heartbeats: Heartbeats,
     leaps: Leaps,
 }
 
@@ -29,6 +30,18 @@ impl Transmitter {
             heartbeats: Heartbeats::new(limits.heartbeat),
             leaps: Leaps::default(),
         }
+    }
+
+    pub(super) fn ends(&self) -> Ends {
+        self.ends
+    }
+
+    pub(super) fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
+    pub(super) fn congestion(&self) -> &CongestionWindow {
+        self.pacer.congestion()
     }
 
     /// Returns the next frame to send to the peer, or `None` if there is nothing to send now.
@@ -53,6 +66,39 @@ impl Transmitter {
     pub(super) fn poll_timeout(&self, streams: &Streams, peer: &PeerView) -> Time {
         let others = [self.reminder_due(streams, peer), self.ack_due(peer), self.leaps.due()];
         others.into_iter().flatten().fold(self.heartbeats.due(), Time::min)
+    }
+
+    /// Makes a heartbeat of this stream ask the peer for an urgent acknowledgement.
+    pub(super) fn request_ack(&mut self, stream: StreamId) {
+        self.heartbeats.request_ack(stream);
+    }
+
+    /// Prepares for a payload that is about to enter `stream`. If that stream is idle beside a busy
+    /// one, the payload should not wait behind a whole congestion window.
+    pub(super) fn handle_push(&mut self, stream: StreamId, streams: &Streams, now: Time) {
+        if streams[stream].is_empty() && streams.have_unsent() {
+            self.pacer.handle_sharing(now);
+        }
+    }
+
+    /// Adapts the pace to an acknowledgement, and resends from the gaps that it reports.
+    pub(super) fn handle_ack(
+        &mut self,
+        ack: &Acknowledgement,
+        arrived_bytes: usize,
+        streams: &mut Streams,
+        heard_at: Time,
+    ) {
+        self.pacer.handle_ack(ack, arrived_bytes, heard_at);
+        let resends = streams.go_back_to_gaps(ack);
+        if resends {
+            self.pacer.handle_resend();
+        }
+    }
+
+    /// Discards the measurements that a suspension of this server has distorted.
+    pub(super) fn handle_pause(&mut self) {
+        self.pacer.handle_pause();
     }
 
     /// Follows the latest status of the peer, once its acknowledgement is handled.
@@ -81,8 +127,13 @@ impl Transmitter {
 
     /// Works like [`go_back`](Self::go_back), on a path through the network that may be a new one.
     pub(super) fn restart(&mut self, streams: &mut Streams) {
-        self.pacer.restart();
+        self.reset_congestion();
         self.go_back(streams);
+    }
+
+    /// Returns to the initial congestion window.
+    pub(super) fn reset_congestion(&mut self) {
+        self.pacer.restart();
     }
 
     /// Returns a frame with the next queued payload or a fragment of it, if the peer accepts
@@ -122,7 +173,7 @@ impl Transmitter {
         let acknowledges = self.ack_due(peer).is_some_and(|due| now >= due);
         let is_quiet = now >= self.heartbeats.due();
         if self.reminder_due(streams, peer).is_some_and(|due| now >= due) {
-            let timeout = self.pacer.congestion().reminder_timeout();
+            let timeout = self.congestion().reminder_timeout();
             self.heartbeats.remind(streams, timeout, now);
         } else if is_quiet && !acknowledges {
             // The link is quiet, and the peer's latest acknowledgement may have been lost. Ask for
@@ -224,13 +275,21 @@ impl Transmitter {
         if !peer.accepts_payloads() {
             return None;
         }
-        let timeout = self.pacer.congestion().reminder_timeout();
+        let timeout = self.congestion().reminder_timeout();
         self.heartbeats.reminder_due(streams, timeout)
     }
 }
 
 #[cfg(test)]
 impl Transmitter {
+    pub(super) fn limits_mut(&mut self) -> &mut Limits {
+        &mut self.limits
+    }
+
+    pub(super) fn congestion_mut(&mut self) -> &mut CongestionWindow {
+        self.pacer.congestion_mut()
+    }
+
     /// Forgets all measurements and timers, so that the model checker can compare states.
     pub(super) fn reset_times(&mut self, now: Time) {
         self.pacer.reset_times(&self.limits, now);

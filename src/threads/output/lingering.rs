@@ -79,7 +79,9 @@ impl Lingering {
                 self.unused_for_stops = self.linger - self.linger / 5;
             }
             Whereabouts::Present => {}
-            Whereabouts::Stopping => self.unused_for_stops = self.unused_for_stops.saturating_sub(lasted),
+            Whereabouts::Stopping => {
+                self.unused_for_stops = self.unused_for_stops.saturating_sub(lasted)
+            }
             Whereabouts::Away => self.unused = self.unused.saturating_sub(lasted),
         }
         self.stage = stage;

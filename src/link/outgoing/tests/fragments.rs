@@ -6,7 +6,7 @@ use super::*;
 pub(super) fn with_small_frames() -> Outgoing {
     let frames = FrameSizes { min: 100, max: 100 };
     let mut outgoing =
-        Outgoing::new(ends(), Limits { frames, ..outgoing().transmitter.limits }, at(0));
+        Outgoing::new(ends(), Limits { frames, ..*outgoing().transmitter.limits() }, at(0));
     outgoing.handle_status(&partial_ack(1, 1, 0)).unwrap();
     outgoing
 }
@@ -143,10 +143,7 @@ fn each_byte_is_acknowledged_once() {
 fn largest_batch_is_half_of_the_window_once_the_peer_is_up() {
     assert_eq!(outgoing().max_batch(at(2)), None);
     let outgoing = with_small_frames();
-    assert_eq!(
-        outgoing.max_batch(at(2)),
-        Some(outgoing.transmitter.pacer.congestion().bytes() / 2)
-    );
+    assert_eq!(outgoing.max_batch(at(2)), Some(outgoing.transmitter.congestion().bytes() / 2));
 }
 
 /// The first fragment would fit, but the peer needs space for the whole payload to accept it.

@@ -23,8 +23,7 @@ fn oldest(outgoing: &Outgoing, millis: u64) -> Option<Duration> {
 fn with_rtt() -> Outgoing {
     let mut outgoing = outgoing();
     // The window is so large that filling it is no reason to request an acknowledgement.
-    *outgoing.transmitter.pacer.congestion_mut() =
-        CongestionWindow::new(FrameSizes::DEFAULT, 10_000);
+    *outgoing.transmitter.congestion_mut() = CongestionWindow::new(FrameSizes::DEFAULT, 10_000);
     outgoing.handle_status(&ack(1, 1)).unwrap();
     assert_eq!(ack_requests(&mut outgoing, 2), [false]);
     outgoing.handle_status(&ack(3, 2)).unwrap();
@@ -101,14 +100,14 @@ fn window_limit_depends_on_the_link_while_the_peer_is_up() {
     let mut outgoing = outgoing();
     outgoing
         .change_limits(|limits| *limits = Limits { window: 10_000, min_window: 700, ..*limits });
-    *outgoing.transmitter.pacer.congestion_mut() =
+    *outgoing.transmitter.congestion_mut() =
         CongestionWindow::new(FrameSizes { min: 100, max: 1_000 }, 10_000);
     let limit = |outgoing: &Outgoing, millis| outgoing.stats(at(millis)).window_limit;
     assert_eq!(limit(&outgoing, 0), 10_000);
     outgoing.handle_status(&ack(1, 1)).unwrap();
     assert_eq!(limit(&outgoing, 1), 700);
     outgoing.change_limits(|limits| limits.min_window = 0);
-    assert_eq!(limit(&outgoing, 1), outgoing.transmitter.pacer.congestion().bytes() as u64);
+    assert_eq!(limit(&outgoing, 1), outgoing.transmitter.congestion().bytes() as u64);
     assert_eq!(limit(&outgoing, 5_001), 10_000, "the peer does not hear this server");
     outgoing.handle_status(&PeerStatus { presence: Presence::Down, ..ack(9_000, 1) }).unwrap();
     assert_eq!(limit(&outgoing, 9_000), 10_000);

@@ -30,7 +30,7 @@ fn streams_take_turns_frame_by_frame() {
 #[test]
 fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     let frames = FrameSizes { min: 500, max: 500 };
-    let limits = Limits { frames, window: 10_000, ..outgoing().transmitter.limits };
+    let limits = Limits { frames, window: 10_000, ..*outgoing().transmitter.limits() };
     let mut outgoing = Outgoing::new(ends(), limits, at(0));
     outgoing.handle_status(&partial_ack(1, 1, 0)).unwrap();
     outgoing.push(single(1_000), OTHER, None, at(0));
@@ -73,7 +73,7 @@ fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
 fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     let answers = StreamId::ANSWERS;
     let frames = FrameSizes { min: 100, max: 100_000 };
-    let limits = Limits { frames, window: 100_000, ..outgoing().transmitter.limits };
+    let limits = Limits { frames, window: 100_000, ..*outgoing().transmitter.limits() };
     let mut outgoing = Outgoing::new(ends(), limits, at(0));
     let mut status = ack(0, 1);
     outgoing.handle_status(&status).unwrap();
@@ -94,14 +94,14 @@ fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     status.heard_at = at(11_001);
     status.received_ack.streams[answers] = Progress::up_to(sent[sent.len() / 2]);
     outgoing.handle_status(&status).unwrap();
-    let during_probe = outgoing.transmitter.pacer.congestion().bytes();
+    let during_probe = outgoing.transmitter.congestion().bytes();
     assert!(outgoing.streams[answers].flight() > during_probe);
 
     outgoing.push(single(10), MAILBOX, None, at(11_001));
     assert_eq!(sent_on(&mut outgoing, 11_001), [(MAILBOX, 10)]);
     status.received_ack.streams[MAILBOX] = Progress::up_to(outgoing.streams[MAILBOX].next());
     outgoing.handle_status(&status).unwrap();
-    assert_eq!(outgoing.transmitter.pacer.congestion().bytes(), during_probe);
+    assert_eq!(outgoing.transmitter.congestion().bytes(), during_probe);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn the_goodbye_follows_all_streams() {
 fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_connection() {
     let outgoing = outgoing();
     let frames = FrameSizes { min: 100, max: 10_000 };
-    let limits = Limits { frames, window: 100_000, ..outgoing.transmitter.limits };
+    let limits = Limits { frames, window: 100_000, ..*outgoing.transmitter.limits() };
     let mut outgoing = Outgoing::new(outgoing.ends(), limits, at(0));
     outgoing.handle_status(&ack(0, 1)).unwrap();
     // Sends as much as the window allows, and acknowledges it immediately.
@@ -225,7 +225,7 @@ fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_conne
     };
     // The window adapts to a fast link that is always full.
     for _ in 0..20 {
-        let window = outgoing.transmitter.pacer.congestion_mut();
+        let window = outgoing.transmitter.congestion_mut();
         let used = window.bytes();
         let next = Sequence::from_wire(2).unwrap();
         let start = FrameStart { stream: MAILBOX, position: Position::FIRST };
