@@ -175,13 +175,13 @@ impl Protocol {
 
     /// Records that a peer cannot be reached. If the job later fails for that reason, its error
     /// message includes `cause`.
-    pub(super) fn handle_away(&mut self, peer: Pid, cause: String, now: Time) {
-        self.roster.handle_away(peer, cause, now);
+    pub(super) fn handle_unavailable(&mut self, peer: Pid, cause: String, now: Time) {
+        self.roster.handle_unavailable(peer, cause, now);
     }
 
     /// Returns the peers that cannot be reached, including those that were never heard.
-    pub(super) fn away(&self) -> Vec<Pid> {
-        self.roster.away().collect()
+    pub(super) fn unavailable(&self) -> Vec<Pid> {
+        self.roster.unavailable().collect()
     }
 
     /// Records for how long an unreachable peer has been refusing connections.

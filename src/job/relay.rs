@@ -251,7 +251,7 @@ impl<S: Carrier> Relay<S> {
         match *event {
             Event::Up { peer, incarnation, .. } => self.protocol.handle_up(peer, incarnation),
             Event::Down { peer, .. } | Event::OneWay { peer, .. } => {
-                self.protocol.handle_away(peer, event.to_string(), now);
+                self.protocol.handle_unavailable(peer, event.to_string(), now);
             }
             Event::Left { peer, .. } => self.protocol.handle_left(peer, event.to_string()),
             Event::Missed { peer, incarnation, .. } => self.protocol.handle_gap(peer, incarnation),
@@ -277,11 +277,11 @@ impl<S: Carrier> Relay<S> {
     }
 
     /// Asks the `Server` again why each unreachable peer is unreachable. It emits only one event
-    /// when a peer goes away, but may learn more about the cause later.
+    /// when a peer becomes unavailable, but may learn more about the cause later.
     fn update_causes(&mut self, now: Time) {
-        for peer in self.protocol.away() {
+        for peer in self.protocol.unavailable() {
             let Some(diagnosis) = self.server.diagnose(peer) else { continue };
-            self.protocol.handle_away(peer, diagnosis.to_string(), now);
+            self.protocol.handle_unavailable(peer, diagnosis.to_string(), now);
             if let Some(refused_for) = diagnosis.refused_for() {
                 self.protocol.handle_refusals(peer, refused_for);
             }

@@ -43,7 +43,7 @@ struct Peer {
 enum Attendance {
     Up,
     /// The peer has not been heard from yet, is down, or does not receive this server's frames.
-    Away {
+    Unavailable {
         cause: String,
         since: Time,
     },
@@ -58,7 +58,7 @@ impl Roster {
         let mut peers = BTreeMap::new();
         for &peer in servers.iter().filter(|&&server| server != pid) {
             let cause = format!("peer {peer} has not been heard yet");
-            let attendance = Attendance::Away { cause, since: Time::START };
+            let attendance = Attendance::Unavailable { cause, since: Time::START };
             peers.insert(peer, Peer { attendance, status: None });
         }
         Self { pid, view: View::from([(pid, incarnation)]), is_final: false, peers }
@@ -86,9 +86,10 @@ impl Roster {
         self.view.keys().copied().filter(|&server| server != self.pid)
     }
 
-    pub(super) fn away(&self) -> impl Iterator<Item = Pid> {
-        let is_away = |peer: &Peer| matches!(peer.attendance, Attendance::Away { .. });
-        self.peers.iter().filter_map(move |(&pid, peer)| is_away(peer).then_some(pid))
+    pub(super) fn unavailable(&self) -> impl Iterator<Item = Pid> {
+        let is_unavailable =
+            |peer: &Peer| matches!(peer.attendance, Attendance::Unavailable { .. });
+        self.peers.iter().filter_map(move |(&pid, peer)| is_unavailable(peer).then_some(pid))
     }
 
     /// Records that the peer `pid` is up, and runs as the process `incarnation`. Returns `true` if
@@ -108,20 +109,20 @@ impl Roster {
         is_new
     }
 
-    pub(super) fn handle_away(&mut self, pid: Pid, new_cause: String, now: Time) {
+    pub(super) fn handle_unavailable(&mut self, pid: Pid, new_cause: String, now: Time) {
         let Some(Peer { attendance, .. }) = self.peers.get_mut(&pid) else { return };
         match attendance {
             Attendance::Up => {
-                *attendance = Attendance::Away { cause: new_cause, since: now };
+                *attendance = Attendance::Unavailable { cause: new_cause, since: now };
             }
-            Attendance::Away { cause, .. } => *cause = new_cause,
+            Attendance::Unavailable { cause, .. } => *cause = new_cause,
             Attendance::Gone { .. } => {}
         }
     }
 
     pub(super) fn handle_refusals(&mut self, pid: Pid, refused_for: Duration) {
         let Some(Peer { attendance, .. }) = self.peers.get_mut(&pid) else { return };
-        let Attendance::Away { cause, .. } = attendance else { return };
+        let Attendance::Unavailable { cause, .. } = attendance else { return };
         // Once the job has begun (`is_final`), a peer whose port keeps refusing connections counts
         // as crashed. Before that, a closed port only means that the peer has not started yet.
         if self.is_final && refused_for >= REFUSAL_TIMEOUT {
@@ -236,7 +237,7 @@ impl Roster {
     pub(super) fn no_show(&self, timeout: Duration) -> Option<Failure> {
         let absent = self.peers.iter().filter_map(|(&pid, peer)| match &peer.attendance {
             Attendance::Up => None,
-            Attendance::Away { cause, .. } | Attendance::Gone { cause } => {
+            Attendance::Unavailable { cause, .. } | Attendance::Gone { cause } => {
                 Some((pid, cause.as_str()))
             }
         });
@@ -257,12 +258,12 @@ impl Roster {
     pub(super) fn loss(&self, now: Time, timeout: Duration) -> Option<Failure> {
         self.peers.iter().find_map(|(&pid, peer)| match &peer.attendance {
             Attendance::Gone { cause } => Some(Failure::new(pid, format!("is gone: {cause}"))),
-            Attendance::Away { cause, since } if now - *since >= timeout => {
+            Attendance::Unavailable { cause, since } if now - *since >= timeout => {
                 let own = self.pid;
                 let reason = format!("was out of reach of server {own} for {timeout:?}: {cause}");
                 Some(Failure::new(pid, reason))
             }
-            Attendance::Away { .. } | Attendance::Up => None,
+            Attendance::Unavailable { .. } | Attendance::Up => None,
         })
     }
 
@@ -273,7 +274,7 @@ impl Roster {
         self.peers.iter().filter_map(move |(&pid, peer)| {
             let is_worth_waiting = match peer.attendance {
                 Attendance::Up => true,
-                Attendance::Away { .. } => outcome.is_ok(),
+                Attendance::Unavailable { .. } => outcome.is_ok(),
                 Attendance::Gone { .. } => false,
             };
             let is_over = |status: &Status| status.outcome.is_some() || self.conflicts_with(status);

@@ -98,7 +98,7 @@ impl Ending {
 /// Measures how long a peer has been unable to send or receive. After `Builder::linger` (5 s by
 /// default), the peer is *lost*: this server no longer waits for it before exiting.
 ///
-/// Four timers measure the linger time for each peer, because the documentation promises four waits:
+/// Each peer has four timers for the linger time, because the documentation promises four waits:
 ///
 /// | timer | bounds the wait of | runs while the peer | starts anew |
 /// |---|---|---|---|
@@ -117,11 +117,12 @@ impl Absence {
         Self { linger, since: None }
     }
 
-    pub(super) fn note_away(&mut self, now: Time) {
+    /// Starts the timer, unless it is running already.
+    pub(super) fn start(&mut self, now: Time) {
         self.since.get_or_insert(now);
     }
 
-    pub(super) fn note_present(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.since = None;
     }
 

@@ -24,7 +24,7 @@ use crate::event::ReturnReason;
 use crate::link::OnOutage;
 use crate::message::Delivery;
 
-/// The state of a peer, as far as it matters for sending.
+/// The state of a peer, as far as it decides what happens to an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Availability {
     /// Frames get through in both directions, and the peer's inbox is open.
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_option_decides_only_about_peers_that_are_away_or_stopped() {
+    fn the_option_decides_only_about_peers_that_are_unreachable_or_closed() {
         let down = Verdict::Return(ReturnReason::PeerDown);
         let closed = Verdict::Return(ReturnReason::InboxClosed);
         for (availability, when_returning, when_waiting) in [

@@ -45,7 +45,7 @@ pub(super) struct PeerChange {
     pub(super) accepts_less: bool,
 }
 
-/// Whether a peer uses up the linger time that it has to come back.
+/// Whether the linger time runs for a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Whereabouts {
     /// The peer receives, or is still awaited.
@@ -53,8 +53,8 @@ pub(crate) enum Whereabouts {
     /// The peer has closed its inbox, and its process is still shutting down. That must not use up
     /// the time for its restart.
     Stopping,
-    /// The peer never came up in time, is down, gets no frames from this server, or has closed its
-    /// inbox. This is what the documentation calls *away*.
+    /// The peer did not come up in time, is down, does not hear this server, has stopped, or keeps
+    /// running without an inbox.
     Away,
 }
 
