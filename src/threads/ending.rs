@@ -223,6 +223,7 @@ enum Patience {
     Linger,
     /// Until the peer has acknowledged nothing new for the linger time.
     UntilStuck,
+    /// Until the peer has been away for the linger time, which also ends the shorter waits.
     UntilLost,
     /// For as long as the peer is heard and has an open inbox. Otherwise for the linger time, from
     /// its departure or from the beginning of the ending, whichever is later. Only this wait goes
@@ -282,46 +283,65 @@ impl Countdown {
         }
     }
 
-    /// Returns the shorter of two waits: what the peer's lack is worth, and what the ending allows.
+    /// Returns how long to wait for a peer. Apart from three special cases, that is the shorter of
+    /// two waits: what the peer's lack is worth, and what the ending allows.
     fn patience(&self, peer: AwaitedPeer<'_>) -> Patience {
-        use Patience::{Linger, NoWait, UntilDeparted, UntilLost, UntilStuck};
-
         let link = peer.link;
         if link.peer().acknowledges_falsely() {
             // Such a peer can stay up for ever without sending a valid acknowledgement.
-            return Linger;
+            return Patience::Linger;
         }
-        // A panic does not use the time of its drain, so that the process can soon be restarted.
-        let is_graceful = self.has_drained && self.ending != Ending::Panic;
-        // A drained server has handled messages that nobody will resend, so its results are worth
-        // waiting for a peer that is stuck, or that restarts at the same time.
-        if is_graceful && link.streams().has_unacknowledged_ordinary() {
-            return UntilDeparted;
+        if self.is_graceful() && link.streams().has_unacknowledged_ordinary() {
+            // A drained server has handled messages that nobody will resend, so its results are
+            // worth waiting for a peer that is stuck, or that restarts at the same time.
+            return Patience::UntilDeparted;
         }
-        let lacks_messages = link.streams().has_unacknowledged();
-        if !lacks_messages && link.peer().process().is_none() {
+        if !link.streams().has_unacknowledged() && link.peer().process().is_none() {
             // The peer is probably not running, so it gets only one attempt to connect.
-            return if peer.has_failed_to_connect { NoWait } else { Linger };
+            return if peer.has_failed_to_connect { Patience::NoWait } else { Patience::Linger };
         }
-        let lacks_goodbye = !link.lifecycle().is_settled();
-        let may_acknowledge = if lacks_messages {
-            !link.peer().is_inbox_closed()
-        } else {
-            lacks_goodbye && link.peer().is_heard()
-        };
-        let worth = match () {
-            _ if link.streams().has_unacknowledged_worth_any_wait() => UntilLost,
-            _ if lacks_messages => UntilStuck,
-            _ if lacks_goodbye || link.lifecycle().awaits_successor(link.peer()) => UntilLost,
-            _ => NoWait,
-        };
-        worth.min(match self.ending {
-            Ending::Leave | Ending::Finish => UntilLost,
-            _ if !may_acknowledge => NoWait,
-            _ if is_graceful => UntilLost,
-            Ending::Drop => UntilStuck,
-            Ending::Shutdown | Ending::Panic => Linger,
-        })
+        worth_of_lack(link).min(self.allowance(link))
+    }
+
+    /// Returns the longest wait that this ending allows for a peer.
+    fn allowance(&self, link: &Outgoing) -> Patience {
+        match self.ending {
+            Ending::Leave | Ending::Finish => Patience::UntilLost,
+            _ if !may_acknowledge(link) => Patience::NoWait,
+            _ if self.is_graceful() => Patience::UntilLost,
+            Ending::Drop => Patience::UntilStuck,
+            Ending::Shutdown | Ending::Panic => Patience::Linger,
+        }
+    }
+
+    /// Returns whether the ending may use the time of a drain. A panic does not, so that the
+    /// process can soon be restarted.
+    fn is_graceful(&self) -> bool {
+        self.has_drained && self.ending != Ending::Panic
+    }
+}
+
+/// Returns how long a wait is justified by the messages or the goodbye that a peer lacks.
+fn worth_of_lack(link: &Outgoing) -> Patience {
+    let lifecycle = link.lifecycle();
+    if link.streams().has_unacknowledged_worth_any_wait() {
+        Patience::UntilLost
+    } else if link.streams().has_unacknowledged() {
+        Patience::UntilStuck
+    } else if !lifecycle.is_settled() || lifecycle.awaits_successor(link.peer()) {
+        Patience::UntilLost
+    } else {
+        Patience::NoWait
+    }
+}
+
+/// Returns whether the peer's current process may still acknowledge what it lacks. For messages,
+/// that includes a silent peer, which may only be cut off.
+fn may_acknowledge(link: &Outgoing) -> bool {
+    if link.streams().has_unacknowledged() {
+        !link.peer().is_inbox_closed()
+    } else {
+        !link.lifecycle().is_settled() && link.peer().is_heard()
     }
 }
 
