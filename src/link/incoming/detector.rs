@@ -17,14 +17,24 @@ pub(super) struct FailureDetector {
     /// The peer's current process, or `None` if no frame has arrived from the peer yet.
     process: Option<IncarnationNumber>,
     presence: Presence,
-    /// The arrival time of the last frame from the peer. Until the first frame arrives, this is the
-    /// time at which this server began to wait for the peer.
-    heard_at: Time,
-    /// The latest time at which the peer is known to have received a frame from this server.
-    confirmed_at: Time,
+    /// The times from which the timeouts count. A pause of this server moves them.
+    timers: LastContact,
+    /// The same times, which no pause moves. A diagnosis ignores the clues from before them, so a
+    /// pause would otherwise erase the cause of an outage.
+    actual: LastContact,
     /// Whether the application has been told that no frame has ever arrived from the peer.
     absent: bool,
     events: VecDeque<PeerEvent>,
+}
+
+/// When frames last got through in each direction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct LastContact {
+    /// The arrival time of the last frame from the peer. Until the first frame arrives, this is the
+    /// time at which this server began to wait for the peer.
+    pub(super) heard_at: Time,
+    /// The latest time at which the peer is known to have received a frame from this server.
+    pub(super) confirmed_at: Time,
 }
 
 /// A change of the peer's state that the output thread must be told about.
@@ -64,14 +74,15 @@ pub(crate) enum ProcessChange {
 
 impl FailureDetector {
     pub(super) fn new(limits: &Limits, now: Time) -> Self {
+        let contact = LastContact { heard_at: now, confirmed_at: now };
         Self {
             heartbeat: limits.heartbeat,
             peer_timeout: limits.peer_timeout,
             reconnect_grace: limits.reconnect_grace,
             process: None,
             presence: Presence::Awaited,
-            heard_at: now,
-            confirmed_at: now,
+            timers: contact,
+            actual: contact,
             absent: false,
             events: VecDeque::new(),
         }
@@ -82,16 +93,20 @@ impl FailureDetector {
     }
 
     pub(super) fn heard_at(&self) -> Time {
-        self.heard_at
+        self.timers.heard_at
     }
 
     pub(super) fn confirmed_at(&self) -> Time {
-        self.confirmed_at
+        self.timers.confirmed_at
+    }
+
+    pub(super) fn actual_contact(&self) -> LastContact {
+        self.actual
     }
 
     /// Returns whether no frame has arrived from the peer for a whole peer timeout.
     pub(super) fn is_silent(&self, now: Time) -> bool {
-        now >= self.heard_at + self.peer_timeout
+        now >= self.timers.heard_at + self.peer_timeout
     }
 
     /// Returns whether this server waited a whole peer timeout for the peer's first frame.
@@ -107,27 +122,38 @@ impl FailureDetector {
     /// yet.
     pub(super) fn lacks_confirmation(&self) -> bool {
         let patience = (self.peer_timeout / 2).max(self.heartbeat * 2);
-        self.presence == Presence::OneWay || self.heard_at >= self.confirmed_at + patience
+        self.presence == Presence::OneWay
+            || self.timers.heard_at >= self.timers.confirmed_at + patience
     }
 
     /// Records the arrival of a frame from the peer's current process.
     pub(super) fn handle_frame(&mut self, now: Time) -> Transition {
-        self.heard_at = now;
+        self.note_heard(now);
         match self.presence {
             Presence::Awaited | Presence::Down => self.mark_up(now),
             Presence::Gone => {
                 self.presence = Presence::Left;
-                self.confirmed_at = now;
+                self.note_confirmed(now);
                 Transition::Other
             }
             Presence::Up | Presence::OneWay | Presence::Left => Transition::None,
         }
     }
 
+    fn note_heard(&mut self, at: Time) {
+        self.timers.heard_at = at;
+        self.actual.heard_at = at;
+    }
+
+    fn note_confirmed(&mut self, at: Time) {
+        self.timers.confirmed_at = self.timers.confirmed_at.max(at);
+        self.actual.confirmed_at = self.actual.confirmed_at.max(at);
+    }
+
     pub(super) fn mark_up(&mut self, now: Time) -> Transition {
         self.presence = Presence::Up;
         self.report(ProcessChange::Up);
-        self.confirmed_at = now;
+        self.note_confirmed(now);
         Transition::Up
     }
 
@@ -160,8 +186,9 @@ impl FailureDetector {
     /// Records the peer's report that it last received a frame from this server `silence` ago. If
     /// the link was one-way and works in both directions again, the peer is reported as up.
     pub(super) fn note_confirmation(&mut self, silence: Duration, now: Time) -> Transition {
-        self.confirmed_at = self.confirmed_at.max(now.saturating_sub(silence));
-        if self.presence != Presence::OneWay || now >= self.confirmed_at + self.peer_timeout {
+        self.note_confirmed(now.saturating_sub(silence));
+        if self.presence != Presence::OneWay || now >= self.timers.confirmed_at + self.peer_timeout
+        {
             return Transition::None;
         }
         self.presence = Presence::Up;
@@ -170,13 +197,8 @@ impl FailureDetector {
     }
 
     pub(super) fn handle_pause(&mut self, pause: Duration) {
-        // A silent peer has no timeout left. Moving the start of its outage would outdate the clues
-        // to its cause.
-        if matches!(self.presence, Presence::Down | Presence::Gone) {
-            return;
-        }
-        self.heard_at += pause;
-        self.confirmed_at += pause;
+        self.timers.heard_at += pause;
+        self.timers.confirmed_at += pause;
     }
 
     pub(super) fn handle_timeout(&mut self, now: Time) -> Transition {
@@ -203,7 +225,7 @@ impl FailureDetector {
     /// because the peer may have sent it before the refusals began.
     pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Time) -> Transition {
         let grace = self.reconnect_grace;
-        let silence = now.duration_since(self.heard_at);
+        let silence = now.duration_since(self.timers.heard_at);
         let was_silent = silence.saturating_add(grace / 2) >= refused_for;
         if self.presence.is_heard() && refused_for >= grace && was_silent {
             self.mark_down()
@@ -234,13 +256,13 @@ impl FailureDetector {
 
     /// Returns the time at which the peer times out, unless another of its frames arrives first.
     fn down_at(&self) -> Option<Time> {
-        self.presence.is_heard().then(|| self.heard_at + self.peer_timeout)
+        self.presence.is_heard().then(|| self.timers.heard_at + self.peer_timeout)
     }
 
     /// Returns the time at which to report the peer as absent, if no frame has arrived from it yet.
     fn absent_at(&self) -> Option<Time> {
         let awaited = self.presence == Presence::Awaited && !self.absent;
-        awaited.then(|| self.heard_at + self.peer_timeout)
+        awaited.then(|| self.timers.heard_at + self.peer_timeout)
     }
 
     /// Returns the time at which to report that this server's frames do not reach the peer.
@@ -248,8 +270,9 @@ impl FailureDetector {
         // A link can fail in both directions at about the same time. The right event is then
         // `Down`, not `OneWay`. So require that the peer's frames kept arriving for two heartbeat
         // intervals after `confirmed_at`.
-        let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
-        (self.presence == Presence::Up && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
+        let is_one_way = self.timers.heard_at >= self.timers.confirmed_at + self.heartbeat * 2;
+        (self.presence == Presence::Up && is_one_way)
+            .then(|| self.timers.confirmed_at + self.peer_timeout)
     }
 
     /// Handles the peer's removal from the configuration: forgets whether it was up, and discards
@@ -261,8 +284,8 @@ impl FailureDetector {
 
     /// Restarts all timeouts when a removed peer is added again.
     pub(super) fn revive(&mut self, now: Time) {
-        self.heard_at = now;
-        self.confirmed_at = now;
+        self.note_heard(now);
+        self.note_confirmed(now);
         self.absent = false;
     }
 
@@ -270,7 +293,7 @@ impl FailureDetector {
     /// times as equal.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Time) {
-        self.heard_at = now;
-        self.confirmed_at = now;
+        self.timers = LastContact { heard_at: now, confirmed_at: now };
+        self.actual = self.timers;
     }
 }

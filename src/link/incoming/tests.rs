@@ -444,14 +444,18 @@ fn pause_of_this_process_does_not_count_as_silence_of_the_peer() {
     assert_eq!(incoming.poll_timeout(), Some(at(65_000)));
 }
 
-/// A diagnosis ignores rejected frames that began before the outage.
+/// A diagnosis ignores the clues from before the outage.
 #[test]
 fn pause_of_this_process_does_not_move_the_start_of_an_outage() {
-    let mut incoming = incoming(10_000);
-    incoming.receive(with_silence(Some(0), 1), 0);
-    incoming.handle_timeout(at(5_000));
-    incoming.handle_pause(ms(60_000));
-    assert_eq!(incoming.contact().heard_at, at(0));
+    for (paused_at, presence) in [(1_000, Presence::Up), (5_000, Presence::Down)] {
+        let mut incoming = incoming(10_000);
+        incoming.receive(with_silence(Some(0), 1), 0);
+        incoming.handle_timeout(at(paused_at));
+        assert_eq!(incoming.presence(), presence);
+        incoming.handle_pause(ms(60_000));
+        let contact = incoming.contact();
+        assert_eq!((contact.heard_at, contact.confirmed_at), (at(0), at(0)), "{presence:?}");
+    }
 }
 
 /// The inbox is full, so nothing enters it, and the headers of the frames report nothing new.

@@ -217,6 +217,29 @@ fn each_trouble_is_named_although_a_stranger_uses_a_pid() {
     });
 }
 
+/// The pause may begin before server 1 has noticed the trouble, or long after.
+#[test]
+fn a_pause_erases_no_cause() {
+    with_quiet_servers(|world| {
+        for trouble in [Trouble::Restarted(Mistake::ClusterName), Trouble::Drops, Trouble::Rejects]
+        {
+            for delay in [HEARTBEAT / 10, SILENT_CONNECTION] {
+                trouble.begin(world);
+                world.run_for(delay);
+                let now = world.now;
+                world.process(ONE).pause(now + PEER_TIMEOUT * 2, now);
+                world.run_for(PEER_TIMEOUT * 2 + HEARTBEAT / 100);
+                world.run_for(SILENT_CONNECTION - delay);
+                if !may_lack_cause(world) {
+                    trouble.check(&diagnose(world, ONE, TWO).unwrap());
+                }
+                trouble.cure(world);
+                await_recovery(world);
+            }
+        }
+    });
+}
+
 #[test]
 fn a_cured_trouble_is_not_named_for_the_next_one() {
     with_quiet_servers(|world| {
