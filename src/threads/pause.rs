@@ -3,6 +3,8 @@
 //!
 //! Healthy peers seem silent during a pause, so the thread then extends its timers, through the
 //! methods called `handle_pause`. If you add a timer that waits for a peer, give it such a method.
+//! Three kinds of times stay where they are: the timeouts of `ask` and `flush`, by which their
+//! callers expect to return, the times that explain an outage, and the intervals of periodic work.
 //!
 //! It would be simpler to stop the clock during a pause. But the two threads share the clock, and
 //! one can stall alone, for example in a slow log subscriber. Stopping the clock would then keep

@@ -30,6 +30,8 @@ pub(crate) struct PeerView {
     has_last_ack: bool,
     acknowledges_falsely: bool,
     progressed_at: Time,
+    /// When the last pause of this server ended.
+    resumed_at: Time,
 }
 
 /// What has changed about the peer since the input thread's previous report.
@@ -67,6 +69,7 @@ impl PeerView {
             has_last_ack: false,
             acknowledges_falsely: false,
             progressed_at: now,
+            resumed_at: Time::START,
         }
     }
 
@@ -111,13 +114,17 @@ impl PeerView {
 
     /// Records that the latest acknowledgement covers something new.
     pub(super) fn note_progress(&mut self) {
-        // As with `confirmed_at`, a status from before a pause must not undo `handle_pause`.
-        self.progressed_at = self.progressed_at.max(self.status.heard_at);
+        // The input thread may have read the clock before a pause. The peer must not look stuck for
+        // the length of that pause.
+        self.progressed_at = self.status.heard_at.max(self.resumed_at);
     }
 
-    pub(super) fn handle_pause(&mut self, pause: Duration) {
-        self.status.confirmed_at += pause;
-        self.progressed_at += pause;
+    /// Moves the times past a pause, which has ended `now`. This thread may have taken a status
+    /// from after the pause before noticing it, and such times must not move into the future.
+    pub(super) fn handle_pause(&mut self, pause: Duration, now: Time) {
+        self.status.confirmed_at = now.min(self.status.confirmed_at + pause);
+        self.progressed_at = now.min(self.progressed_at + pause);
+        self.resumed_at = now;
     }
 
     /// The latest time at which the connection to the peer was known to work.

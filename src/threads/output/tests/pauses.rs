@@ -1,0 +1,74 @@
+//! A suspension that separates the two threads' readings of the clock.
+
+use super::*;
+
+const LINGER: Duration = ms(5_000);
+
+/// A dropped server, whose peer is heard all the time and reads only when a test tells it to.
+struct Bench {
+    server: ServerParts,
+    _departures: Departures,
+    feedback: Sender<Feedback>,
+    read: u32,
+}
+
+impl Bench {
+    /// Returns a server whose peer has read a message at 0 s, and none for the next 4 s.
+    fn new() -> Self {
+        let (feedback, feedback_end) = crossbeam_channel::unbounded();
+        let options = ServerOptions { outbox_capacity: 10, linger: LINGER, ..options() };
+        let (server, _departures, _) = assemble(options, (feedback.clone(), feedback_end), at(0));
+        while server.mailbox.outbox.try_send(Envelope::to(PEER, "order")).is_ok() {}
+        server.requests.send(Request::End(Ending::Drop)).unwrap();
+        let mut bench = Self { server, _departures, feedback, read: 0 };
+        assert_eq!(bench.run(at(0), at(0)), None);
+        bench.report_read(at(0));
+        assert_eq!(bench.run(at(0), at(4_000)), None);
+        bench
+    }
+
+    fn report_read(&mut self, heard_at: Time) {
+        self.read += 1;
+        self.report(heard_at);
+    }
+
+    fn report(&self, heard_at: Time) {
+        let mut status = news(8, Presence::Up).status;
+        status.heard_at = heard_at;
+        status.confirmed_at = heard_at;
+        status.ack_to_send.inbox = InboxState::Closed;
+        status.received_ack.of = Some(process(7));
+        status.received_ack.streams[StreamId::MAILBOX].entered = Some(self.read).filter(|n| *n > 0);
+        self.feedback.send(Feedback { peer: PEER, status }).unwrap();
+    }
+
+    /// Runs a turn every 100 ms. Returns when the server has given up, if it has.
+    fn run(&mut self, mut now: Time, end: Time) -> Option<Time> {
+        while now <= end {
+            self.report(now);
+            if self.server.output.turn(now) == Next::End {
+                return Some(now);
+            }
+            now += ms(100);
+        }
+        None
+    }
+}
+
+/// The input thread reads the clock before the pause, and its status arrives after the pause.
+#[test]
+fn a_status_from_before_a_pause_does_not_make_a_steady_reader_look_stuck() {
+    let mut bench = Bench::new();
+    bench.report_read(at(4_000));
+    assert_eq!(bench.run(at(60_000), at(70_000)), Some(at(60_000) + LINGER));
+}
+
+/// The output thread reads the clock before the pause, and takes a status from after the pause in
+/// the same turn. It notices the pause only in its next turn.
+#[test]
+fn a_status_from_after_a_pause_does_not_prolong_the_wait_for_a_stuck_reader() {
+    let mut bench = Bench::new();
+    bench.report_read(at(60_000));
+    bench.server.output.turn(at(4_000));
+    assert_eq!(bench.run(at(60_000), at(70_000)), Some(at(60_000) + LINGER));
+}
