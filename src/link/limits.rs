@@ -28,11 +28,11 @@ pub enum OnOutage {
     ///
     /// So that servers cannot block each other for long, the wait ends sooner in these cases:
     ///
-    /// - Absences add up until the peer has stayed for the linger time, as in a crash loop. So do
-    ///   the times that it takes to shut down.
-    /// - A peer that is still shutting down gets at most the linger time to exit. If it has messages
-    ///   for this server, which takes none of them, it gets one
+    /// - A peer that is still shutting down gets four fifths of the linger time to exit. If it has
+    ///   messages for this server, which takes none of them, it gets one
     ///   [heartbeat](crate::Builder::heartbeat) interval.
+    /// - Absences add up until the peer has stayed for the linger time, as in a crash loop. So do
+    ///   the times that it takes to exit.
     /// - A [drain](crate::Server::drain) of this server waits only in the first quarter of its
     ///   timeout, and leaves the rest for the inbox.
     /// - Nothing waits for a peer that has finished and closed its inbox.

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use super::streams::Streams;
-use crate::link::frame::{Progress, Sequence, StreamId};
+use crate::link::frame::{Position, Progress, Sequence, StreamId};
 use crate::link::{FRAME_OVERHEAD, PeerStatus};
 use crate::time::Time;
 
@@ -22,12 +22,13 @@ pub(crate) const LEAP: usize = u32::MAX as usize / FRAME_OVERHEAD + 1;
 /// A link leaps at most once in this time, so that its sequence numbers last for 87 years.
 pub(crate) const LEAP_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Returns a value that changes with the progress of a stream, but not with its leaps.
-pub(super) fn without_leaps(mut progress: Progress) -> Progress {
-    for sequence in [&mut progress.next, &mut progress.arrived.sequence] {
-        *sequence = Sequence::from_wire(sequence.to_wire() % LEAP as u64 + 1).unwrap_or(*sequence);
-    }
-    progress
+/// Returns a value that changes with the progress of a stream, but not with its leaps. It is good
+/// only for comparing. No window holds a whole leap of payloads, so progress cannot pass for one.
+pub(super) fn without_leaps(progress: Progress) -> Progress {
+    let reduce =
+        |sequence: Sequence| Sequence::FIRST.plus((sequence.to_wire() % LEAP as u64) as usize);
+    let arrived = Position { sequence: reduce(progress.arrived.sequence), ..progress.arrived };
+    Progress { next: reduce(progress.next), arrived, ..progress }
 }
 
 /// Decides when a link leaps, and when it has to tell the peer.

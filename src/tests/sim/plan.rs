@@ -16,6 +16,9 @@ pub(super) const RECONNECT_GRACE: Duration = Limits::TEST.reconnect_grace;
 /// How long a peer is away before it is lost, and how long a shutdown waits.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
+/// How long an outbox lingers for a peer that is shutting down.
+pub(super) const TIME_TO_STOP: Duration = Duration::from_secs(4);
+
 /// "Never", in virtual time.
 pub(super) const NEVER: Time = Time::after_start(Duration::from_secs(1 << 30));
 

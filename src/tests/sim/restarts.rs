@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::plan::{HEARTBEAT, LINGER};
+use super::plan::{HEARTBEAT, LINGER, TIME_TO_STOP};
 use super::site::{ONE, STEP, Site, THREE, TWO, kib};
 use crate::id::Pid;
 use crate::link::OnOutage;
@@ -164,12 +164,12 @@ fn a_crash_loop_with_slow_exits_gets_the_linger_time_only_once() {
             site.end(TWO, Ending::Drop);
         }
     });
-    assert!(pause < LINGER * 2, "{pause:?}");
+    assert!((TIME_TO_STOP / 2..TIME_TO_STOP + LINGER).contains(&pause), "{pause:?}");
 }
 
 /// Server 2 has more messages for server 4 than that reads, so its stop takes the whole timeout.
 #[test]
-fn a_peer_that_takes_long_to_stop_gets_at_most_the_linger_time() {
+fn a_peer_that_takes_long_to_stop_gets_four_fifths_of_the_linger_time() {
     let mut site = Site::new(4);
     let four = Pid::new(4);
     let message = kib(256);
@@ -179,13 +179,13 @@ fn a_peer_that_takes_long_to_stop_gets_at_most_the_linger_time() {
     site.end(TWO, Ending::Shutdown);
     let began = site.now;
     while site.returned(ONE, TWO) == 0 {
-        assert!(site.now - began < LINGER + ms(200), "the outbox still waits");
+        assert!(site.now - began < TIME_TO_STOP + ms(200), "the outbox still waits");
         site.run_for(STEP, |site| {
             site.send(ONE, Envelope::to(TWO, message.clone()));
         });
     }
     assert!(site.runs(TWO));
-    assert!(site.now - began >= LINGER);
+    assert!(site.now - began >= TIME_TO_STOP);
 }
 
 /// Server 1 sends a result for each request, in the loop that reads. It thus waits for server 2 to
@@ -210,6 +210,37 @@ fn a_stopping_peer_delivers_its_backlog_to_a_server_that_responds_in_its_loop() 
         });
         assert_eq!(conclusion.report.losses, [], "{ending:?}");
     }
+}
+
+/// Server 2 forwards the requests of server 1 to server 3, which sends the results to server 1. The
+/// stop of server 1 thus blocks server 3, then server 2, and then its own last requests.
+#[test]
+fn a_shutdown_outlasts_the_wait_for_it_that_blocks_a_ring() {
+    const REQUESTS: usize = 150;
+    let mut site = Site::with_options(3, |options| {
+        options.outbox_capacity = if options.own == ONE { REQUESTS } else { 10 };
+        options.inbox_capacity = 10;
+        if options.own == TWO {
+            options.limits.window = 2_000;
+        }
+    });
+    for _ in 0..REQUESTS {
+        assert!(site.send(ONE, Envelope::to(TWO, vec![0; 100])));
+    }
+    site.end(ONE, Ending::Shutdown);
+    let began = site.now;
+    let result = kib(256);
+    let conclusion = site.await_end(ONE, |site| {
+        while !site.server(TWO).mailbox.outbox.is_full() {
+            let Some(request) = site.read(TWO, 1).pop() else { break };
+            site.send(TWO, Envelope::to(THREE, request.msg));
+        }
+        while !site.server(THREE).mailbox.outbox.is_full() && !site.read(THREE, 1).is_empty() {
+            site.send(THREE, Envelope::to(ONE, result.clone()));
+        }
+    });
+    assert_eq!(conclusion.report.losses, []);
+    assert!(site.now - began > TIME_TO_STOP, "the ring was never blocked");
 }
 
 /// Server 1 reads nothing, so the only news in the frames of server 2 are its frequent leaps.

@@ -15,18 +15,31 @@ use crate::time::Time;
 pub(super) struct Lingering {
     linger: Duration,
     heartbeat: Duration,
-    /// The part of the linger time that earlier absences have not used up.
-    unused: Duration,
-    /// The same for earlier stops, because a process that fails can take long to exit.
-    unused_for_stops: Duration,
+    budget: Budget,
     stage: Whereabouts,
     /// When the stage began.
     since: Time,
-    /// How far this server has received the streams of a stopping peer, and when that last changed.
+    /// The last value of [`PeerView::taken`] for a stopping peer, and when it changed.
     taken: [Progress; STREAMS],
     taken_at: Time,
     /// When the wait ends, or `None` while the peer is present.
     ends_at: Option<Time>,
+}
+
+/// The time that a peer has left, because its earlier stops and absences have not used it up.
+#[derive(Clone, Copy, Debug)]
+struct Budget {
+    to_stop: Duration,
+    to_return: Duration,
+}
+
+impl Budget {
+    /// A stop gets less than the linger time, for which `shutdown` waits. This server's wait can
+    /// block the last messages of the stopping peer, through other servers, so it must end first.
+    /// Much less would return messages in restarts that are merely slow.
+    fn full(linger: Duration) -> Self {
+        Self { to_stop: linger - linger / 5, to_return: linger }
+    }
 }
 
 impl Lingering {
@@ -34,8 +47,7 @@ impl Lingering {
         Self {
             linger,
             heartbeat,
-            unused: linger,
-            unused_for_stops: linger - linger / 5,
+            budget: Budget::full(linger),
             stage: Whereabouts::Present,
             since: now,
             taken: [Progress::NONE; STREAMS],
@@ -53,7 +65,7 @@ impl Lingering {
             Whereabouts::Present => None,
             _ if was_over || peer.has_finished_and_closed() => Some(now),
             Whereabouts::Stopping => Some(self.end_of_stop(peer, now).min(deadline)),
-            Whereabouts::Away => Some((self.since + self.unused).min(deadline)),
+            Whereabouts::Away => Some((self.since + self.budget.to_return).min(deadline)),
         };
         self.is_over(now)
     }
@@ -73,16 +85,12 @@ impl Lingering {
             Whereabouts::Present | Whereabouts::Stopping => now,
         };
         let lasted = began_at - self.since;
+        let budget = &mut self.budget;
         match self.stage {
-            Whereabouts::Present if lasted >= self.linger => {
-                self.unused = self.linger;
-                self.unused_for_stops = self.linger - self.linger / 5;
-            }
+            Whereabouts::Present if lasted >= self.linger => *budget = Budget::full(self.linger),
             Whereabouts::Present => {}
-            Whereabouts::Stopping => {
-                self.unused_for_stops = self.unused_for_stops.saturating_sub(lasted)
-            }
-            Whereabouts::Away => self.unused = self.unused.saturating_sub(lasted),
+            Whereabouts::Stopping => budget.to_stop = budget.to_stop.saturating_sub(lasted),
+            Whereabouts::Away => budget.to_return = budget.to_return.saturating_sub(lasted),
         }
         self.stage = stage;
         self.since = began_at;
@@ -93,12 +101,13 @@ impl Lingering {
     /// That peer may be waiting for a third server, which waits for this one. Or it waits for this
     /// server to take its last messages, while this server's reader waits for the outbox.
     fn end_of_stop(&mut self, peer: &PeerView, now: Time) -> Time {
-        let lingered_at = self.since + self.unused_for_stops;
+        let lingered_at = self.since + self.budget.to_stop;
         if peer.has_left() {
             return lingered_at;
         }
-        if peer.taken() != self.taken {
-            self.taken = peer.taken();
+        let taken = peer.taken();
+        if taken != self.taken {
+            self.taken = taken;
             self.taken_at = now;
         }
         let stuck_at = self.taken_at.max(self.since) + self.heartbeat;
