@@ -42,7 +42,8 @@ pub enum OnOutage {
     Linger,
     /// Further messages for the peer are returned to the sender as
     /// [`Returned`](crate::Event::Returned) events, so a dead peer does not block the messages to
-    /// the other peers.
+    /// the other peers. Neither does a slow reader of these events, which
+    /// [loses](crate::Event#unread-events) some of them instead.
     Return,
     /// The outbox blocks until the peer is back, so the peer misses no message, however long the
     /// outage lasts.

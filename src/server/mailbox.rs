@@ -39,8 +39,8 @@ use crate::message::Envelope;
 ///
 /// By default, a peer that is away blocks an outbox for at most the
 /// [linger time](crate::OnOutage::Linger). Messages that exceed its window are then returned to the
-/// sender. [`Builder::on_outage`](crate::Builder::on_outage) can change that. If you read the
-/// returned messages [too slowly](crate::Event#unread-events), the outbox also waits for you.
+/// sender. If you read them [too slowly](crate::Event#unread-events), the outbox also waits for
+/// you. [`Builder::on_outage`](crate::Builder::on_outage) can change both.
 ///
 /// An outbox is bounded in messages, not in bytes, so a slow peer can fill the memory with large
 /// messages: see [`Builder::outbox_capacity`](crate::Builder::outbox_capacity).

@@ -160,6 +160,18 @@ fn a_slow_reader_of_events_holds_up_nothing_if_a_delay_is_worse_than_a_loss() {
     site.kill(TWO);
     site.run_for(HEARTBEAT, |_| {});
     assert_eq!(send_and_read_in_turns(site, 10, 1), Duration::ZERO);
+
+    // The new process takes the window, so only the dropped events are lost.
+    site.start(TWO);
+    site.run_for(LINGER, |site| {
+        site.read(TWO, usize::MAX);
+        take_events(site);
+    });
+    site.end(ONE, Ending::Shutdown);
+    let Conclusion { report, error, .. } = site.await_end(ONE, |_| {});
+    let count = report.stats.events_missed;
+    let loss = Loss::Returned { peer: TWO, count, reason: ReturnReason::PeerDown };
+    assert_eq!(error, Some(loss.to_string()));
 }
 
 /// Lets one thread of server 1 send a message of 1 MiB to the dead peer in each step, and take up to

@@ -63,8 +63,9 @@ fn returned_messages_stay_bounded_at_every_pace_of_their_reader() {
         for pace in [20, 100, 500, 3_000, 11_000, 100_000].map(ms) {
             let pause = pace + up_to(&mut rng, pace);
             let ordinary = Envelope::to(PEER, vec![0; rng.usize(10_000..50_000)]);
-            check_returned_messages(&ordinary, pause);
-            check_returned_messages(&ordinary.or_return(), pause);
+            check_returned_messages(&ordinary, OnOutage::Linger, pause);
+            check_returned_messages(&ordinary, OnOutage::Return, pause);
+            check_returned_messages(&ordinary.or_return(), OnOutage::Linger, pause);
         }
     });
 }
@@ -72,9 +73,8 @@ fn returned_messages_stay_bounded_at_every_pace_of_their_reader() {
 /// Keeps sending this envelope to a peer that never starts, and reads one event after each `pause`.
 ///
 /// The server runs without a [`World`], whose audit has to see each event at once.
-fn check_returned_messages(envelope: &Envelope, pause: Duration) {
+fn check_returned_messages(envelope: &Envelope, on_outage: OnOutage, pause: Duration) {
     const WINDOW: usize = 1 << 20;
-    let on_outage = OnOutage::Linger;
     let limits = Limits { window: WINDOW, max_message: 1 << 20, on_outage, ..Limits::TEST };
     let options = ServerOptions { limits, outbox_capacity: 20, ..options() };
     let (mut server, _departures, _) = assemble(options, unbounded(), Time::START);
@@ -94,7 +94,9 @@ fn check_returned_messages(envelope: &Envelope, pause: Duration) {
         has_waited |= !server.mailbox.outbox.is_empty();
     }
     let stats = server.shared.counters.snapshot(Time::START);
-    if envelope.delivery.is_ordinary() && pause <= ms(1_000) {
+    if on_outage == OnOutage::Return {
+        assert!(!has_waited, "the outbox waits for a reader with a pause of {pause:?}");
+    } else if envelope.delivery.is_ordinary() && pause <= ms(1_000) {
         assert_eq!(stats.events_missed, 0, "no silent loss with a pause of {pause:?}");
     }
     assert!(has_waited || stats.events_missed > 0, "the events never reached their limit");

@@ -1,0 +1,35 @@
+//! Decides when to warn of an application that reads its `Returned` events too slowly.
+
+use std::time::Duration;
+
+use crate::time::Time;
+
+/// How long the outboxes may wait for the reader in total before the server warns.
+const WARN_AFTER: Duration = Duration::from_secs(10);
+
+/// Adds up the waits of the outboxes for the reader of the events. A single wait would not do,
+/// because each event that a slow reader takes ends it.
+#[derive(Debug, Default)]
+pub(super) struct ReaderWait {
+    total: Duration,
+    /// The time of the last turn, if it left an outbox waiting.
+    waited_at: Option<Time>,
+}
+
+impl ReaderWait {
+    /// Records whether an outbox waits at the end of a turn. Returns whether to warn now, which
+    /// happens only once.
+    pub(super) fn poll_warning(&mut self, is_waiting: bool, now: Time) -> bool {
+        let waited_at = self.waited_at;
+        self.waited_at = is_waiting.then_some(now);
+        let Some(waited_at) = waited_at else { return false };
+        let has_warned = self.total >= WARN_AFTER;
+        self.total += now - waited_at;
+        !has_warned && self.total >= WARN_AFTER
+    }
+
+    /// Leaves out a `pause`, in which the application was suspended too.
+    pub(super) fn handle_pause(&mut self, pause: Duration) {
+        self.waited_at = self.waited_at.map(|at| at + pause);
+    }
+}
