@@ -22,8 +22,8 @@ use raft_cluster::{
 };
 
 use crate::support::{
-    Call, Cluster, ONE, THREE, TWO, await_connection, await_stats, finish, receive, shut_down,
-    start, try_shut_down, until_end,
+    Call, Cluster, ONE, THREE, TWO, await_connection, await_stats, finish, is_unread, receive,
+    shut_down, shut_down_allowing, start, try_shut_down, until_end,
 };
 
 /// Many more messages than [`small_buffers`] hold.
@@ -187,7 +187,8 @@ fn a_restarted_boss_lists_a_worker_that_registers_at_every_up() {
     };
     shut_down(start_boss());
     start_boss().abort();
-    shut_down(start_boss());
+    // The registration for the crashed boss may arrive again, beside the new one.
+    shut_down_allowing(start_boss(), is_unread);
 }
 
 /// `sending.md`, guarantee 1.

@@ -95,7 +95,8 @@ fn the_timeout_of_a_drain_releases_a_blocked_handler() {
         assert!(matches!(caller.join().unwrap(), Err(NoAnswer::Ended { .. })));
     });
     await_warning(&log, "server 1 shuts down, because its drain has timed out");
-    assert_ne!(shut_down(server_one).losses, []);
+    let losses = try_shut_down(server_one).unwrap_err().report.losses;
+    assert!(losses.contains(&Loss::DrainTimedOut), "{losses:?}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use raft_cluster::{
 
 use crate::support::{
     Cluster, DAY, ONE, THREE, TWO, await_connection, await_event, await_stats, fail_to_finish,
-    finish, receive, shut_down, start, until_end,
+    finish, receive, shut_down, shut_down_allowing, start, until_end,
 };
 
 const SHORT: Duration = Duration::from_millis(10);
@@ -337,7 +337,7 @@ fn a_shutdown_accounts_for_every_message_of_busy_senders() {
     }
     // Server 2 reads until its inbox ends, so that nothing remains undelivered.
     thread::spawn(move || while two.inbox.recv().is_ok() {});
-    let stats = shut_down(server_one).stats;
+    let stats = shut_down_allowing(server_one, |loss| matches!(loss, Loss::Discarded { .. })).stats;
     let mut sent = 0;
     for sender in senders {
         sent += sender.join().unwrap();

@@ -7,7 +7,9 @@ use std::time::Duration;
 use harness::{poll, within_bound};
 use raft_cluster::{Builder, BusyPoll, Envelope, Mailbox, OnOutage, Pid, Server};
 
-use crate::support::{Cluster, ONE, TWO, await_stats, receive, shut_down, start, until_end};
+use crate::support::{
+    Cluster, ONE, TWO, await_stats, is_unread, receive, shut_down_allowing, start, until_end,
+};
 
 type Setter = fn(Builder) -> Builder;
 
@@ -78,7 +80,8 @@ impl Pair {
         let (two, server_two) = self.start(TWO);
         let reading = thread::spawn(move || until_end(&two.inbox).count());
         let finished = within_bound("server 1 finishes", move || finishing.join().unwrap());
-        shut_down(server_two);
+        // The reading thread may not have taken the message yet.
+        shut_down_allowing(server_two, is_unread);
         // With short times, server 1 may give up first. It must then have kept the message.
         match finished {
             Ok(_) => assert_eq!(reading.join().unwrap(), 1),

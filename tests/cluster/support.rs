@@ -11,8 +11,8 @@ use harness::{BOUND, Site, free_address, poll, within_bound};
 use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    Builder, Bytes, Config, Envelope, Event, FinalReport, LossError, Mailbox, NoAnswer, PeerStats,
-    Pid, Receiver, Rejection, ReturnReason, SecretKey, Server, ServerEntry, StartError,
+    Builder, Bytes, Config, Envelope, Event, FinalReport, Loss, LossError, Mailbox, NoAnswer,
+    PeerStats, Pid, Receiver, Rejection, ReturnReason, SecretKey, Server, ServerEntry, StartError,
 };
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
@@ -278,9 +278,27 @@ pub fn fail_to_finish(server: Server) -> LossError {
     within_bound("the server finishes", move || server.finish()).unwrap_err()
 }
 
-/// Shuts the server down, and returns its report, whether or not it has lost messages.
+/// Shuts the server down, which must not fail.
+#[track_caller]
 pub fn shut_down(server: Server) -> FinalReport {
-    try_shut_down(server).unwrap_or_else(|error| *error.report)
+    try_shut_down(server).unwrap()
+}
+
+/// Shuts down a server for which a race decides whether it loses messages. All its losses must be
+/// of the expected kind.
+#[track_caller]
+pub fn shut_down_allowing(server: Server, is_expected: fn(&Loss) -> bool) -> FinalReport {
+    match try_shut_down(server) {
+        Ok(report) => report,
+        Err(error) => {
+            assert!(error.report.losses.iter().all(is_expected), "{error}");
+            *error.report
+        }
+    }
+}
+
+pub fn is_unread(loss: &Loss) -> bool {
+    matches!(loss, Loss::Unread { .. })
 }
 
 pub fn try_shut_down(server: Server) -> Result<FinalReport, LossError> {

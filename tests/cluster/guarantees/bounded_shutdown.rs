@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use raft_cluster::{Envelope, Event};
+use raft_cluster::{Envelope, Event, Loss};
 
-use crate::support::{Cluster, DAY, ONE, TWO, await_event, shut_down, start};
+use crate::support::{Cluster, DAY, ONE, TWO, await_event, shut_down, start, try_shut_down};
 
 const SHORT: Duration = Duration::from_millis(10);
 
@@ -19,11 +19,11 @@ fn shutdown_reports_messages_to_a_peer_that_never_started() {
         one.outbox.send(Envelope::broadcast("hello").with_id(id)).unwrap();
     }
     // The outbox still exists: the shutdown closes it.
-    let report = shut_down(server_one);
+    let report = try_shut_down(server_one).unwrap_err().report;
     assert!(one.outbox.send(Envelope::broadcast("too late")).is_err());
     let [peer] = &report.peers[..] else { panic!("{report:?}") };
     assert!(peer.undelivered().map(|envelope| envelope.msg_id).eq(0..100));
-    assert!(!report.losses.is_empty());
+    assert!(matches!(report.losses[..], [Loss::Unacknowledged { peer: TWO, count: 100, .. }]));
 }
 
 #[test]
@@ -33,7 +33,8 @@ fn a_stopped_peer_does_not_delay_a_shutdown() {
         cluster.start_all_with(|builder| builder.linger(DAY));
     shut_down(server_two);
     one.outbox.send(Envelope::to(TWO, "for your next process")).unwrap();
-    assert_eq!(shut_down(server_one).peers[0].undelivered().count(), 1);
+    let report = try_shut_down(server_one).unwrap_err().report;
+    assert_eq!(report.peers[0].undelivered().count(), 1);
 }
 
 #[test]
@@ -45,5 +46,6 @@ fn a_running_peer_without_an_inbox_delays_neither_the_goodbye_nor_the_shutdown()
     one.outbox.send(Envelope::to(TWO, "for your next process")).unwrap();
     drop(one.outbox);
     await_event(&server_two, |event| matches!(event, Event::Left { peer: ONE, .. }));
-    assert_eq!(shut_down(server_one).peers[0].undelivered().count(), 1);
+    let report = try_shut_down(server_one).unwrap_err().report;
+    assert_eq!(report.peers[0].undelivered().count(), 1);
 }

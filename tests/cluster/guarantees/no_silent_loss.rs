@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use raft_cluster::{Bytes, Envelope, Event, Recipient, ReturnReason};
 
 use crate::support::{
-    Cluster, ONE, THREE, TWO, await_event, await_returned, await_stats, fail_to_finish, receive,
-    shut_down, until_end,
+    Cluster, ONE, THREE, TWO, await_event, await_returned, await_stats, fail_to_finish, is_unread,
+    receive, shut_down, shut_down_allowing, try_shut_down, until_end,
 };
 
 #[test]
@@ -80,10 +80,10 @@ fn all_that_an_outbox_holds_returns_when_its_peer_stops() {
     for id in 0..CHUNKS {
         outbox.send(Envelope::to(TWO, chunk.clone()).with_id(id)).unwrap();
     }
-    shut_down(server_two);
+    shut_down_allowing(server_two, is_unread);
     await_stats(&server_one, TWO, |peer| peer.accepted == CHUNKS as u64);
     let events = server_one.events().clone();
-    let report = shut_down(server_one);
+    let report = try_shut_down(server_one).unwrap_err().report;
 
     let mut ids: Vec<_> = until_end(&two.inbox).map(|envelope| envelope.msg_id).collect();
     ids.extend(report.peers[0].undelivered().map(|envelope| envelope.msg_id));
@@ -107,7 +107,7 @@ fn no_message_both_arrives_and_returns_when_its_peer_stops() {
         one.outbox.send(envelope.for_incarnation(server_two.incarnation())).unwrap();
     }
     let mut ids = BTreeSet::from([receive(&two).msg_id]);
-    shut_down(server_two);
+    shut_down_allowing(server_two, is_unread);
     ids.extend(until_end(&two.inbox).map(|envelope| envelope.msg_id));
     while ids.len() < MESSAGES as usize {
         let (_, id, _) = await_returned(&server_one);

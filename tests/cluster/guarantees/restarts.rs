@@ -8,7 +8,7 @@ use raft_cluster::{Envelope, Event, ReturnReason};
 
 use crate::support::{
     Cluster, DAY, ONE, THREE, TWO, await_connection, await_event, await_returned, await_stats,
-    receive, shut_down, start, until_end,
+    is_unread, receive, shut_down, shut_down_allowing, start, until_end,
 };
 
 #[test]
@@ -66,7 +66,7 @@ fn after_a_clean_stop_each_message_enters_exactly_one_inbox() {
         for _ in 0..5 {
             let (two, server_two) = start(cluster.builder(TWO).inbox_capacity(7));
             received.push(receive(&two).msg_id);
-            shut_down(server_two);
+            shut_down_allowing(server_two, is_unread);
             received.extend(until_end(&two.inbox).map(|envelope| envelope.msg_id));
         }
         await_stats(&server_one, TWO, |peer| peer.acknowledged == received.len() as u64);
