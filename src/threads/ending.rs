@@ -308,7 +308,9 @@ impl Countdown {
         match self.ending {
             Ending::Leave | Ending::Finish => Patience::UntilLost,
             _ if !may_acknowledge(link) => Patience::NoWait,
-            _ if self.is_graceful() => Patience::UntilLost,
+            _ if self.is_graceful() && link.streams().has_unacknowledged() => Patience::UntilLost,
+            // A mere goodbye must not use up the drain beside a peer that does not hear this server.
+            _ if self.is_graceful() => Patience::UntilStuck,
             Ending::Drop => Patience::UntilStuck,
             Ending::Shutdown | Ending::Panic => Patience::Linger,
         }

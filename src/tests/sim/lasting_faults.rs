@@ -227,6 +227,13 @@ fn each_ending_keeps_its_limit_over_one_way_links() {
 }
 
 #[test]
+fn a_drained_server_waits_only_the_linger_time_to_say_goodbye_to_a_peer_that_does_not_hear_it() {
+    let traffic = Traffic { ordinary: 0, heartbeats: 0 };
+    let case = Case { trouble: Trouble::Deaf, traffic, drains: true, ending: Ending::Shutdown };
+    run_seeds(seeds() / 20, |seed| case.check(seed));
+}
+
+#[test]
 fn each_ending_keeps_its_limit_beside_peers_that_do_not_read() {
     check_each_ending(&[Trouble::Stuck]);
 }

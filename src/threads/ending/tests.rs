@@ -99,8 +99,9 @@ fn no_ending_waits_for_a_stuck_peer_to_take_questions_or_heartbeats() {
 }
 
 #[test]
-fn a_goodbye_is_worth_as_long_a_wait_as_a_reply() {
-    check(Peer::Up, Lacks::Goodbye, [UntilLost, UntilStuck, Linger], [UntilLost; 3]);
+fn only_finish_waits_without_a_limit_for_a_goodbye() {
+    let undrained = [UntilLost, UntilStuck, Linger];
+    check(Peer::Up, Lacks::Goodbye, undrained, [UntilLost, UntilStuck, UntilStuck]);
 }
 
 #[test]
