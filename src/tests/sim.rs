@@ -6,7 +6,7 @@
 //! - The network loses, repeats, delays and reorders frames. It is cut in one or both directions.
 //!   Connections stall, break or get stuck.
 //! - Processes are killed, paused or replaced. They stop cleanly and restart, and remove their
-//!   peers for a while.
+//!   peers for a while. Some are paused while they end, or keep failing and are slow to exit.
 //! - Servers restart with [`mistakes`] in their configuration, and strangers use their pids.
 //! - The input thread reports to the output thread in the middle of that thread's turn.
 //! - Applications stop reading, flood their outboxes, drop their inboxes, drain, and end their
@@ -104,6 +104,17 @@ fn clean_restarts_deliver_no_message_twice() {
         world.idle();
         world.leave();
         world.audit.check_no_doubles();
+    });
+}
+
+#[test]
+fn waits_keep_their_bounds_in_paused_endings_and_crash_loops() {
+    run_seeds(seeds() / 2, |seed| {
+        let mut world = World::new(seed, Plan::with_slow_endings);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.leave();
     });
 }
 

@@ -48,9 +48,14 @@ pub(super) enum Fault {
     Misconfigure,
     /// A server of another cluster sends heartbeats for a while, with a pid of this cluster.
     Stranger,
+    /// The server ends in any way while a peer holds it up, and is paused during that wait.
+    PausedEnding,
+    /// For a while, each process of a server fails soon after its start, and is slow to exit,
+    /// because it cannot reach a peer.
+    CrashLoop,
 }
 
-pub(super) const FAULTS: [Fault; 22] = [
+pub(super) const FAULTS: [Fault; 24] = [
     Fault::PartitionOneWay,
     Fault::Partition,
     Fault::Isolate,
@@ -73,4 +78,6 @@ pub(super) const FAULTS: [Fault; 22] = [
     Fault::Reroute,
     Fault::Misconfigure,
     Fault::Stranger,
+    Fault::PausedEnding,
+    Fault::CrashLoop,
 ];

@@ -208,6 +208,22 @@ impl Plan {
         }
     }
 
+    /// The servers end slowly, and are paused meanwhile or fail again and again. A third server is
+    /// needed to see a slow exit from outside.
+    pub(super) fn with_slow_endings(self, rng: &mut Rng) -> Self {
+        Self {
+            servers: 3,
+            faults: vec![pick(rng, &[Fault::PausedEnding, Fault::CrashLoop])],
+            fault_period: Duration::from_secs(30),
+            fault_interval: Duration::from_secs(30),
+            longest_fault: Duration::from_secs(8),
+            on_outage: Some(OnOutage::Linger),
+            outbox: 8,
+            rate: None,
+            ..self.slowed_down(rng)
+        }
+    }
+
     /// Two servers remove each other for moments. A removal then often meets a half-delivered
     /// payload.
     pub(super) fn with_short_removals(self, _rng: &mut Rng) -> Self {

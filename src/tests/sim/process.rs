@@ -11,7 +11,9 @@ mod ending;
 mod feedback;
 mod flushing;
 mod membership;
+mod pauses;
 mod program;
+mod promises;
 mod questions;
 mod recipe;
 mod service;
@@ -25,6 +27,7 @@ use std::time::Duration;
 
 use self::application::Application;
 use self::feedback::FeedbackTap;
+use self::pauses::Pauses;
 pub(super) use self::recipe::{Program, Recipe};
 pub(super) use self::state::{Change, Process};
 use self::state::{PeerRoute, Thread};
@@ -116,8 +119,8 @@ impl Process {
             started: now,
             ending_began_at: NEVER,
             end_by: None,
-            unavailable_since: BTreeMap::new(),
-            departed_at: BTreeMap::new(),
+            pauses: Pauses::new(limits.heartbeat),
+            waits: BTreeMap::new(),
             ran_at: now,
             shared: parts.shared,
             changes: parts.changes,
@@ -299,7 +302,7 @@ impl Process {
         }
         self.note_stop(world.audit, now);
         self.note_receivers();
-        self.note_unavailable(now);
+        self.note_waits(now);
         match next {
             output::Next::Again => self.output.due = now + up_to(world.rng, WAKES_WITHIN),
             output::Next::Wait(wait) => {
@@ -314,6 +317,7 @@ impl Process {
         }
         let Some(output) = &mut self.output.logic else { return };
         let acknowledged = output.take_acknowledged();
+        self.note_acknowledged(&acknowledged, now);
         self.check_output(acknowledged, world);
         self.check_flushes(world);
         self.check_shutdown_has_reason_to_wait();
@@ -332,11 +336,18 @@ impl Process {
     pub(super) fn pause(&mut self, until: Time, now: Time) {
         let pause = until.duration_since(now.max(self.paused_until));
         self.paused_until = self.paused_until.max(until);
+        self.pauses.begin(self.paused_until, now);
         self.end_by = self.end_by.map(|end_by| end_by + pause + HEARTBEAT);
         self.app.flushing.note_pause(pause);
         for link in &mut self.links {
             link.history.note_pause(until, now);
         }
+    }
+
+    /// Ends the current pause early, if there is one.
+    pub(super) fn resume(&mut self, now: Time) {
+        self.paused_until = self.paused_until.min(now);
+        self.pauses.end(now);
     }
 
     pub(super) fn describe(&self) -> String {

@@ -1,6 +1,7 @@
 //! The servers, the network between them, and the faults of both.
 
 mod phases;
+mod sequels;
 mod starvation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
+use self::sequels::Sequels;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::tests::sim::audit::Audit;
@@ -53,6 +55,7 @@ pub(super) struct World {
     /// The largest incarnation so far.
     largest_id: ProcessId,
     pub(super) next_fault: Time,
+    sequels: Sequels,
     /// Whether the faults are over. From then on, the applications only read.
     healed: bool,
 }
@@ -87,6 +90,7 @@ impl World {
             smallest_id: 1_000,
             largest_id: 1_000,
             next_fault: Time::START,
+            sequels: Sequels::default(),
             healed: false,
         }
     }
@@ -131,7 +135,7 @@ impl World {
         let arrival = self.network.network.poll_timeout().unwrap_or(NEVER);
         let strangers = self.strangers.iter().map(|stranger| stranger.due);
         let others = threads.chain(applications).chain(sources).chain(starts).chain(strangers);
-        others.fold(self.next_fault.min(arrival), Time::min)
+        others.fold(self.next_fault.min(self.sequels.due()).min(arrival), Time::min)
     }
 
     fn step(&mut self) {
@@ -147,6 +151,7 @@ impl World {
         if self.now >= self.next_fault {
             self.inject_fault();
         }
+        self.inject_sequels();
         self.run_processes();
         self.remove_ended();
         if self.healed {
@@ -213,6 +218,8 @@ impl World {
                 self.reset(a, b, loss);
             }
             Fault::Stranger => self.start_stranger(a, b, until),
+            Fault::PausedEnding => self.begin_paused_ending(a, b, until),
+            Fault::CrashLoop => self.begin_crash_loop(a, b, until),
             _ => self.inject_process_fault(fault, a, b, until),
         }
     }
@@ -279,7 +286,8 @@ impl World {
             let Some(ended) = newest.filter(|process| process.has_ended()) else { continue };
             let program = ended.app.program;
             let is_interrupted = ended.is_interrupted();
-            let start = self.now + up_to(&mut self.rng, self.plan.longest_fault);
+            let downtime = self.longest_downtime(pid);
+            let start = self.now + up_to(&mut self.rng, downtime);
             self.kill(pid, start);
             // A program is started again only if it has work left, but then even after the faults.
             let Some(program) = program else { continue };
@@ -362,6 +370,7 @@ impl World {
             process.app.heal(self.now);
         }
         self.processes.push(process);
+        self.continue_crash_loop(pid);
     }
 
     /// Draws the incarnation of a new process. If the process takes over an address, it gets the

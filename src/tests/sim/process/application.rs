@@ -1,6 +1,7 @@
 //! The application of a process, which holds its channels.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
 
@@ -72,8 +73,8 @@ pub(crate) struct Application {
 /// A call of `drain`.
 #[derive(Clone, Copy)]
 pub(super) struct Draining {
-    /// The earliest time at which the server may shut down by itself.
-    pub(super) times_out_at: Time,
+    pub(super) called_at: Time,
+    pub(super) timeout: Duration,
     /// Whether the call came in time to keep the server from finishing.
     pub(super) holds_outbox: bool,
     /// Whether the call came before the application ended the server.

@@ -9,7 +9,7 @@ use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId, Record};
 use crate::tests::sim::mistakes::Url;
-use crate::tests::sim::plan::{HEARTBEAT, LINGER, PEER_TIMEOUT};
+use crate::tests::sim::plan::{HEARTBEAT, LINGER, PEER_TIMEOUT, TIME_TO_STOP};
 use crate::threads::output::{Acknowledged, Blocked, Output};
 use crate::time::Time;
 use crate::transport::memory::Sent;
@@ -102,8 +102,8 @@ impl Process {
 
     /// Checks that an envelope may still linger, if its peer cannot receive.
     fn check_lingering(&self, mode: Mode, link: &Outgoing, awake: Time, now: Time) {
-        // A peer gets the linger time once to exit, and once to come back.
-        const MAX_WAIT: Duration = LINGER.saturating_mul(2).saturating_add(HEARTBEAT);
+        // A peer gets its time to exit once, and the linger time once to come back.
+        const MAX_WAIT: Duration = TIME_TO_STOP.saturating_add(LINGER).saturating_add(HEARTBEAT);
         let peer = link.ends().peer;
         let availability = link.peer().availability(self.own_time(now));
         if matches!(availability, Availability::Receiving | Availability::Awaited) {
@@ -115,8 +115,10 @@ impl Process {
             "{peer} has finished, and blocks {}",
             self.id
         );
-        let since = self.unavailable_since[&peer].max(awake);
+        let waits = &self.waits[&peer];
+        let since = waits.away_since.expect("the peer cannot receive").max(awake);
         assert!(now <= since + MAX_WAIT, "bounded memory: {} lingers on for {peer}", self.id);
+        assert!(waits.lingered <= MAX_WAIT, "{} lingers anew for the flapping {peer}", self.id);
     }
 
     /// Returns the peers that block an outbox although they are away or have stopped.

@@ -8,6 +8,8 @@ use crossbeam_channel::{Receiver, Sender, never};
 use super::application::Application;
 use super::diagnoses::History;
 use super::feedback::FeedbackTap;
+use super::pauses::Pauses;
+use super::promises::PeerWaits;
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::Limits;
@@ -64,10 +66,9 @@ pub(crate) struct Process {
     pub(super) ending_began_at: Time,
     /// The time by which the process must end, if there is a limit.
     pub(super) end_by: Option<Time>,
-    /// Since when each peer has been unable to receive, according to the output thread's link.
-    pub(super) unavailable_since: BTreeMap<Pid, Time>,
-    /// Since when each peer has been silent or without an inbox.
-    pub(super) departed_at: BTreeMap<Pid, Time>,
+    pub(super) pauses: Pauses,
+    /// What decides how long the server may, and must, wait for each peer.
+    pub(super) waits: BTreeMap<Pid, PeerWaits>,
     pub(super) ran_at: Time,
     pub(super) shared: Shared,
     pub(super) changes: Sender<ThreadChange>,

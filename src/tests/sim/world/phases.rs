@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::sequels::Sequels;
 use super::{FRAME_TIME, World};
 use crate::id::Pid;
 use crate::stats::PeerState;
@@ -50,12 +51,13 @@ impl World {
         self.correct_mistakes();
         self.healed = true;
         self.next_fault = NEVER;
+        self.sequels = Sequels::default();
         self.network.heal(self.now);
         for (_, at) in &mut self.starts {
             *at = self.now;
         }
         for process in &mut self.processes {
-            process.paused_until = process.paused_until.min(self.now);
+            process.resume(self.now);
             process.app.heal(self.now);
         }
     }

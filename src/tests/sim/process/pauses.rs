@@ -1,0 +1,47 @@
+//! Remembers the pauses of a process, which must not count towards its waits.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::time::Time;
+
+pub(super) struct Pauses {
+    /// How much of a pause a server may overlook. A thread plans to sleep for up to one heartbeat
+    /// interval, and may wake up later by another one.
+    tolerance: Duration,
+    all: Vec<Range<Time>>,
+}
+
+impl Pauses {
+    pub(super) fn new(heartbeat: Duration) -> Self {
+        Self { tolerance: heartbeat * 2, all: Vec::new() }
+    }
+
+    /// Begins a pause, or prolongs the current one.
+    pub(super) fn begin(&mut self, until: Time, now: Time) {
+        match self.all.last_mut() {
+            Some(last) if last.end > now => last.end = until,
+            _ => self.all.push(now..until),
+        }
+    }
+
+    pub(super) fn end(&mut self, now: Time) {
+        if let Some(last) = self.all.last_mut() {
+            last.end = last.end.min(now);
+        }
+    }
+
+    /// Returns the most time that a server may count between `since` and `now`.
+    pub(super) fn awake(&self, since: Time, now: Time) -> Duration {
+        let later = self.all.iter().filter(|pause| pause.start >= since);
+        let noticed =
+            |pause: &Range<Time>| (pause.end - pause.start).saturating_sub(self.tolerance);
+        (now - since).saturating_sub(later.map(noticed).sum())
+    }
+
+    /// Returns `time`, or the beginning of the pause that contains it.
+    pub(super) fn last_awake(&self, time: Time) -> Time {
+        let pause = self.all.iter().find(|pause| pause.contains(&time));
+        pause.map_or(time, |pause| pause.start)
+    }
+}

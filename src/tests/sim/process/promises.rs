@@ -1,0 +1,152 @@
+//! Checks that an ending waits for each peer for as long as `docs/ending.md` promises.
+//!
+//! Each promise is a check of its own, and none of them knows how the server chooses its wait. The
+//! audit says what a peer lacks, and the simulation keeps its own times, which leave out pauses.
+
+use std::time::Duration;
+
+use super::ending::LAST_FRAMES;
+use super::state::Process;
+use crate::link::{Availability, Outgoing};
+use crate::tests::sim::audit::Awaited;
+use crate::tests::sim::context::Context;
+use crate::tests::sim::plan::LINGER;
+use crate::threads::ending::Ending;
+use crate::threads::output::{Acknowledged, Output};
+use crate::time::Time;
+
+/// The longest time for which a running process needs to pass news to its output thread.
+const NEWS_DELAY: Duration = Duration::from_millis(20);
+
+/// What the simulation has observed of one peer, after each turn of the output thread.
+#[derive(Default)]
+pub(super) struct PeerWaits {
+    /// Since when the peer has been unable to receive.
+    pub(super) away_since: Option<Time>,
+    /// Since when it has been able to.
+    present_since: Option<Time>,
+    /// Since when the peer has been silent or without an inbox.
+    departed_since: Option<Time>,
+    /// The earliest time at which its last acknowledgement of a message can have arrived.
+    acknowledged_at: Time,
+    /// How long the peer has blocked an outbox while it could not receive, since it last stayed for
+    /// the linger time.
+    pub(super) lingered: Duration,
+    /// The time of the last turn, if that left an outbox blocked in this way.
+    lingered_at: Option<Time>,
+}
+
+/// Keeps the time since which a condition has held.
+fn follow(since: &mut Option<Time>, holds: bool, now: Time) {
+    *since = holds.then(|| since.unwrap_or(now));
+}
+
+impl Process {
+    /// Observes the peers. Call this after each turn of the output thread.
+    pub(super) fn note_waits(&mut self, now: Time) {
+        let own_time = self.own_time(now);
+        let Some(output) = &self.output.logic else { return };
+        let blocked = output.blocked(own_time);
+        for link in output.links() {
+            let pid = link.ends().peer;
+            let peer = link.peer();
+            let added_at = self.link(pid).added_at;
+            let waits = self.waits.entry(pid).or_default();
+            if let Some(at) = waits.lingered_at.filter(|at| *at >= self.paused_until) {
+                waits.lingered += now - at;
+            }
+            let has_stayed = waits.present_since.is_some_and(|at| now + NEWS_DELAY >= at + LINGER);
+            if has_stayed || now < added_at + NEWS_DELAY {
+                waits.lingered = Duration::ZERO;
+            }
+            let availability = peer.availability(own_time);
+            let receives = matches!(availability, Availability::Receiving | Availability::Awaited);
+            let is_present = receives && !link.is_peer_unreached_since_start();
+            let has_inbox = peer.is_heard() && !peer.is_inbox_closed() && !peer.is_stopping();
+            let lingers = !receives && blocked.iter().any(|it| it.link.ends().peer == pid);
+            follow(&mut waits.away_since, !is_present, now);
+            follow(&mut waits.present_since, is_present, now);
+            follow(&mut waits.departed_since, !has_inbox, now);
+            waits.lingered_at = lingers.then_some(now);
+        }
+    }
+
+    /// Records the acknowledgements of a turn. If a peer has restarted or closed its inbox, the link
+    /// also reports the part of a batch that was acknowledged long ago, so those do not count.
+    pub(super) fn note_acknowledged(&mut self, acknowledged: &[Acknowledged], now: Time) {
+        let arrived_at = self.pauses.last_awake(now.saturating_sub(NEWS_DELAY));
+        for link in self.output.logic.iter().flat_map(Output::links) {
+            let peer = link.peer();
+            let is_current = |it: &Acknowledged| Some(it.by) == peer.process();
+            if acknowledged.iter().any(is_current) && !peer.is_inbox_closed() {
+                let waits = self.waits.entry(link.ends().peer).or_default();
+                waits.acknowledged_at = arrived_at.saturating_sub(NEWS_DELAY);
+            }
+        }
+    }
+
+    /// Checks that a server that is exiting has broken no promise to wait for this peer.
+    pub(super) fn check_promised_wait(
+        &self,
+        link: &Outgoing,
+        ending: Ending,
+        world: &mut Context<'_>,
+    ) {
+        let now = world.now;
+        let pid = link.ends().peer;
+        let peer = link.peer();
+        let waits = &self.waits[&pid];
+        let began_at = match self.app.ended {
+            Some((_, at)) if ending.closes_inbox() => at,
+            _ => self.ending_began_at,
+        };
+        let is_long_ago = |time| self.pauses.awake(time, now) >= LINGER;
+        let promise = |is_kept: bool, text: &str| {
+            assert!(is_kept, "{} gives up on {pid} in {ending:?}, although {text}", self.id);
+        };
+
+        // The timeout of a drain bounds the whole stop.
+        if self.is_past_deadline(now) && self.pauses.awake(began_at, now) >= LAST_FRAMES {
+            return;
+        }
+        let sent = world.audit.link(self.id, pid);
+        if self.is_graceful() && sent.ordinary_pending() > 0 {
+            let has_departed = waits.departed_since.is_some_and(is_long_ago);
+            promise(has_departed, "a drained server waits for a peer that is heard and open");
+            promise(is_long_ago(began_at), "a drained server gives any peer the linger time");
+            return;
+        }
+        // No other wait goes on for a peer that is lost.
+        if waits.away_since.is_some_and(is_long_ago) {
+            return;
+        }
+
+        let finishes = matches!(ending, Ending::Leave | Ending::Finish);
+        let lacks_messages = link.streams().has_unacknowledged();
+        let is_awaited = if lacks_messages {
+            // Only `finish` waits for a stopped peer.
+            finishes || !peer.is_inbox_closed()
+        } else {
+            // The tests in `endings.rs` check the attempt to connect to a peer that was never heard.
+            let lifecycle = link.lifecycle();
+            let is_told = lifecycle.is_settled() && !lifecycle.awaits_successor(peer);
+            let may_exit = !finishes || is_told || peer.process().is_none();
+            promise(may_exit, "`finish` tells every peer that is not lost");
+            !lifecycle.is_settled() && peer.is_heard()
+        };
+        if !is_awaited {
+            return;
+        }
+        promise(is_long_ago(began_at), "every ending waits for the linger time");
+        if finishes || self.is_graceful() {
+            let lacks_important = sent.has_pending_among(usize::MAX, Awaited::OrdinaryAndResponses);
+            promise(!lacks_important, "`finish` and a drain wait however slowly a peer reads");
+        }
+        if finishes || self.is_graceful() || ending == Ending::Drop {
+            // Only the link knows of the acknowledgements that cover a part of a payload.
+            let progressed_at = self.world_time(peer.progressed_at());
+            let is_stuck = is_long_ago(waits.acknowledged_at) && now >= progressed_at + LINGER;
+            promise(is_stuck, "only `shutdown` and a panic give up on a peer that acknowledges");
+        }
+    }
+}
