@@ -61,6 +61,7 @@ fn stats_of_different_numbers() -> Stats {
         peers: vec![PeerStats {
             pid: Pid::new(2),
             state: PeerState::OneWay,
+            draining: false,
             incarnation: None,
             last_heard: Some(seconds(41)),
             rtt: Some(seconds(42)),

@@ -32,8 +32,7 @@ const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 /// second by which a stop may exceed the timeout of its drain.
 const LAST_FRAMES_TIME: Duration = Duration::from_millis(500);
 
-/// A call of `Server::drain`, which gives the rest of the server's life a deadline. The protocol
-/// has no state for it: to the peers, the inbox is merely full.
+/// A call of `Server::drain`, which gives the rest of the server's life a deadline.
 pub(super) struct Drain {
     pub(super) times_out_at: Time,
     /// Whether the deadline has come before the application ended the server, which therefore shuts

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use harness::{BOUND, wait_until, within_bound};
-use raft_cluster::{AnswerError, Envelope, Event, Loss, Mailbox, NoAnswer, Pid, Server};
+use raft_cluster::{AnswerError, Envelope, Event, Loss, Mailbox, NoAnswer, PeerState, Pid, Server};
 
 use crate::log::{await_warning, loss_warnings, subscribe};
 use crate::support::{
@@ -63,6 +63,21 @@ fn a_large_answer_passes_a_large_message_that_waits_for_the_next_process() {
     let call = thread::spawn(move || asker.ask(ONE, "all rows", BOUND));
     server_one.asker().answer(&receive(&one), vec![0; LARGE]).unwrap();
     assert_eq!(call.join().unwrap().unwrap().msg.len(), LARGE);
+}
+
+#[test]
+fn a_peer_that_drains_stays_up_and_is_marked_until_it_restarts() {
+    for window in [0, u32::MAX as usize - 1] {
+        let cluster = Cluster::simulated(2);
+        let [(_one, server_one), (_two, server_two)] =
+            cluster.start_all_with(|builder| builder.window(window));
+        await_stats(&server_one, TWO, |peer| peer.state == PeerState::Up && !peer.draining);
+        server_two.drain(DAY);
+        await_stats(&server_one, TWO, |peer| peer.state == PeerState::Up && peer.draining);
+        shut_down(server_two);
+        let _two = cluster.start(TWO);
+        await_stats(&server_one, TWO, |peer| peer.state == PeerState::Up && !peer.draining);
+    }
 }
 
 #[test]

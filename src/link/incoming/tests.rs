@@ -124,6 +124,18 @@ fn the_window_of_the_peer_is_reported() {
 }
 
 #[test]
+fn a_drain_is_reported_at_once_but_never_with_the_acknowledgement_of_a_late_frame() {
+    let mut incoming = connected();
+    let header = Header { window: Header::DRAINING, ..header(1) };
+    incoming.handle_frame(Frame { header, payload: pair() }, at(1)).unwrap();
+    let status = incoming.poll_status().unwrap();
+    assert_eq!((status.is_draining, status.window), (true, 10_000));
+
+    incoming.handle_frame(heartbeat(1), at(2)).unwrap();
+    assert!(!incoming.poll_status().unwrap().is_draining);
+}
+
+#[test]
 fn gaps_are_reported_once_per_epoch_and_for_each_heartbeat() {
     let mut incoming = connected();
     assert_eq!(incoming.receive(batch(2), 1), Some(AckTiming::Immediate));

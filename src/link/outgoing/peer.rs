@@ -189,6 +189,12 @@ impl PeerView {
         }
     }
 
+    /// Returns whether the peer lets nothing beyond its latest acknowledgement into its inbox. It
+    /// still receives answers.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.status.is_draining
+    }
+
     /// Returns whether the peer's application shut down or dropped its `Server` before finishing.
     pub(crate) fn is_stopping(&self) -> bool {
         self.status.phase == Phase::Stopping

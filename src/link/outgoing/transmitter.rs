@@ -245,6 +245,11 @@ impl Transmitter {
         now: Time,
     ) -> Header {
         let queue = &streams[stream];
+        let window = match u32::try_from(self.limits.window) {
+            _ if peer.status().announces_drain => Header::DRAINING,
+            Ok(Header::DRAINING) | Err(_) => u32::MAX,
+            Ok(window) => window,
+        };
         Header {
             cluster: self.ends.cluster,
             from: self.ends.own,
@@ -257,7 +262,7 @@ impl Transmitter {
             missed: Missed::NONE,
             max_message: self.limits.max_message,
             heartbeat: self.limits.heartbeat,
-            window: u32::try_from(self.limits.window).unwrap_or(u32::MAX),
+            window,
             wants_ack: false,
             urgent: peer.status().ack_timing == AckTiming::Immediate,
             stamp: Stamp::new(now),
