@@ -29,7 +29,7 @@ fn a_draining_server_sends_asks_and_answers_and_its_successor_gets_the_rest() {
         let [early] = &Vec::from_iter(until_end(&two.inbox))[..] else { panic!("one question") };
 
         let late_call = ask(&server_one, TWO, "late");
-        await_stats(&server_two, ONE, |peer| peer.received == 2);
+        await_stats(&server_one, TWO, |peer| peer.draining);
         let nested_call = ask(&server_two, ONE, "nested");
         server_one.asker().answer(&receive(&one), "go on").unwrap();
         assert_eq!(nested_call.join().unwrap().unwrap().msg, "go on");

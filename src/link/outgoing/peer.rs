@@ -200,6 +200,11 @@ impl PeerView {
         self.status.phase == Phase::Stopping
     }
 
+    /// Returns whether the peer is stopping, or drains and has not chosen its ending yet.
+    pub(crate) fn may_have_successor(&self) -> bool {
+        self.is_stopping() || self.is_draining() && !self.is_inbox_closed()
+    }
+
     /// Returns whether the peer has finished for good, and has closed its inbox.
     pub(crate) fn has_finished_and_closed(&self) -> bool {
         self.status.phase == Phase::Finished && self.is_inbox_closed()

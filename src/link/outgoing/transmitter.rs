@@ -96,6 +96,12 @@ impl Transmitter {
         }
     }
 
+    /// Handles the withdrawal of payloads whose frames may never arrive, and so cannot measure a
+    /// round trip.
+    pub(super) fn handle_withdrawal(&mut self) {
+        self.pacer.handle_resend();
+    }
+
     /// Discards the measurements that a suspension of this server has distorted.
     pub(super) fn handle_pause(&mut self) {
         self.pacer.handle_pause();

@@ -342,7 +342,7 @@ impl Link {
         self.withheld += 1;
     }
 
-    /// Records that a stopping process has left a question unread, which counts as acknowledged.
+    /// Records that a process has declared a question unread, which counts as acknowledged.
     pub(super) fn decline(&mut self, record: Record, by: ProcessId) {
         self.resolve(record, Fate::Returned);
         self.entry(record).forbid(by);

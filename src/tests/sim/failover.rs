@@ -28,10 +28,14 @@ struct Client {
 
 impl Client {
     fn step(&mut self, site: &mut Site) {
+        self.begin_call(site);
+        self.proceed(site);
+    }
+
+    fn begin_call(&mut self, site: &mut Site) {
         self.begun += 1;
         let msg = self.begun.to_le_bytes().to_vec();
         self.calls.push(site.server(ONE).call(&REPLICAS, msg.into()));
-        self.proceed(site);
     }
 
     fn proceed(&mut self, site: &mut Site) {
@@ -91,6 +95,58 @@ fn no_call_fails_if_the_preferred_replica_drains_and_ends() {
         });
         assert_eq!(results, [Ok(TWO), Ok(THREE)], "{ending:?}");
     }
+}
+
+#[test]
+fn no_call_waits_for_the_end_of_a_drain() {
+    let results = calls_beside(|site, _| site.drain(TWO, ms(8_000)));
+    assert_eq!(results, [Ok(TWO), Ok(THREE)]);
+}
+
+#[test]
+fn a_client_that_starts_during_a_drain_does_not_wait_for_its_end() {
+    let site = &mut Site::new(3);
+    site.kill(ONE);
+    site.drain(TWO, ms(8_000));
+    site.run_for(HEARTBEAT, |_| {});
+    site.start(ONE);
+    let mut client = Client::default();
+    site.run_for(HEARTBEAT, |site| client.step(site));
+    assert!(client.conclude(site).iter().all(|result| *result == Ok(THREE)));
+}
+
+/// Begins five calls in one batch, and drains the preferred replica, whose inbox takes three.
+fn drain_in_the_middle_of_a_batch() -> (Site, Client) {
+    let mut site = Site::with_options(3, |options| options.inbox_capacity = 3);
+    let mut client = Client::default();
+    for _ in 0..5 {
+        client.begin_call(&mut site);
+    }
+    client.proceed(&mut site);
+    site.run_for(STEP * 10, |_| {});
+    site.drain(TWO, ms(60_000));
+    site.run_for(STEP * 5, |_| {});
+    (site, client)
+}
+
+#[test]
+fn only_the_part_of_a_batch_that_has_not_entered_moves_on() {
+    let (mut site, client) = drain_in_the_middle_of_a_batch();
+    assert_eq!(client.conclude(&mut site), [TWO, TWO, TWO, THREE, THREE].map(Ok));
+
+    site.end(TWO, Ending::Shutdown);
+    site.await_end(TWO, |_| {});
+    site.start(TWO);
+    site.run_for(HEARTBEAT * 2, |site| assert_eq!(site.read(TWO, 1), []));
+}
+
+#[test]
+fn questions_that_have_moved_on_do_not_hold_up_the_end_of_their_asker() {
+    let (mut site, client) = drain_in_the_middle_of_a_batch();
+    client.conclude(&mut site);
+    site.end(ONE, Ending::Finish);
+    site.run_for(HEARTBEAT, |_| {});
+    assert!(!site.runs(ONE));
 }
 
 #[test]

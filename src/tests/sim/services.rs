@@ -13,6 +13,7 @@ use super::process::Process;
 use super::runner::{run_seeds, seeds};
 use super::world::World;
 use crate::id::Pid;
+use crate::transport::memory::network::Route;
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
@@ -55,6 +56,11 @@ fn restart(world: &mut World, pid: Pid) {
         world.expect_within(DRAIN_TIMEOUT, |world| {
             world.processes.iter().any(|process| process.id == old && !process.has_own_calls())
         });
+    }
+    // Peers that learn of the drain at once would rarely have a question on its way.
+    let known_at = world.now + up_to(&mut world.rng, HEARTBEAT / 5);
+    for to in world.plan.pids().filter(|to| *to != pid) {
+        world.network.network.line(Route { from: pid, to }).faults.stalled_until = known_at;
     }
     drain(world, pid, DRAIN_TIMEOUT);
     world.expect_within(DRAIN_TIMEOUT, |world| world.audit.endings.ended.contains_key(&old));

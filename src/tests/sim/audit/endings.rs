@@ -17,6 +17,8 @@ pub(crate) struct Endings {
     pub(crate) stopped: BTreeSet<ProcessId>,
     /// The processes that have begun a shutdown or a drop.
     pub(crate) stopping: BTreeSet<ProcessId>,
+    /// The processes that have begun a drain, and their servers.
+    pub(crate) draining: BTreeMap<ProcessId, Pid>,
     /// How many ordinary messages have returned to each process.
     pub(crate) returned: BTreeMap<ProcessId, u64>,
     pub(crate) ended: BTreeMap<ProcessId, Ended>,

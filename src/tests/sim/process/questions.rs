@@ -201,6 +201,7 @@ impl Process {
         self.peer_states.is_reported_up(peer)
             && self.peer_states.is_acquainted(peer)
             && !audit.endings.stopping.contains(&self.peer_states.reported_process(peer))
+            && !audit.endings.draining.contains_key(&self.peer_states.reported_process(peer))
     }
 
     /// Whether the process that was asked has gone since.
