@@ -150,6 +150,22 @@ fn questions_that_have_moved_on_do_not_hold_up_the_end_of_their_asker() {
 }
 
 #[test]
+fn a_call_stops_waiting_for_a_successor_if_the_draining_peer_finishes() {
+    let site = &mut Site::new(2);
+    site.drain(TWO, ms(8_000));
+    site.run_for(HEARTBEAT, |_| {});
+    let mut call = site.server(ONE).call(&[TWO], kib(1));
+    site.run_for(HEARTBEAT, |_| assert_eq!(poll(&mut call), None));
+    site.end(TWO, Ending::Finish);
+    site.run_for(HEARTBEAT, |_| {});
+    let gone = NoAnswer::PeerGone { pid: TWO, diagnosis: None, may_have_run: false };
+    assert_eq!(poll(&mut call), Some(Err(gone)));
+
+    let mut later_call = site.server(ONE).call(&[TWO], kib(1));
+    assert_eq!(poll(&mut later_call), None, "it waits, as for any peer that is away");
+}
+
+#[test]
 fn no_call_fails_if_the_preferred_replica_drops_its_inbox() {
     let results = calls_beside(|site, _| site.server(TWO).mailbox.inbox = never());
     assert_eq!(results, [Ok(TWO), Ok(THREE)]);

@@ -48,6 +48,11 @@ pub(crate) struct Ended {
 }
 
 impl Endings {
+    /// Returns whether a process of this server has drained, and may say that it has finished.
+    pub(crate) fn may_finish_a_drain(&self, pid: Pid) -> bool {
+        self.finished.iter().any(|process| self.draining.get(process) == Some(&pid))
+    }
+
     /// Checks what the goodbye of a process says.
     pub(crate) fn check_goodbye(&self, process: ProcessId, finished: bool) {
         let senders = if finished { &self.finished } else { &self.stopped };

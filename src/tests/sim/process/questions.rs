@@ -137,7 +137,7 @@ impl Process {
             }
             Ok(Step::Answered(answer)) => world.audit.questions.complete(id, &answer),
             Err(no_answer) => {
-                self.check_failure(&question, &no_answer, world.now);
+                self.check_failure(&question, &no_answer, world);
                 self.fail(&question, no_answer, world.audit);
             }
         }
@@ -210,8 +210,9 @@ impl Process {
     }
 
     /// Checks that a call has a reason to fail. The audit checks a claim that it has not run.
-    fn check_failure(&self, question: &Question, no_answer: &NoAnswer, now: Time) {
+    fn check_failure(&self, question: &Question, no_answer: &NoAnswer, world: &Context<'_>) {
         let Question { id, peer, until, .. } = *question;
+        let now = world.now;
         let candidates = question.call.candidates();
         let was_removed = |pid: &Pid| self.link(*pid).was_removed;
         let has_cause = match (no_answer, &question.attempt) {
@@ -222,6 +223,7 @@ impl Process {
             (NoAnswer::NoSuchPeer { .. } | NoAnswer::NobodyToAsk, None) => {
                 candidates.iter().all(was_removed)
             }
+            (NoAnswer::PeerGone { pid, .. }, None) => world.audit.endings.may_finish_a_drain(*pid),
             (NoAnswer::PeerGone { pid, .. }, Some(attempt)) => {
                 *pid == peer && (attempt.returned || self.is_gone(peer, attempt))
             }
