@@ -4,9 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crossbeam_channel::never;
+use fastrand::Rng;
 
-use super::plan::HEARTBEAT;
+use super::faults::Fault;
+use super::plan::{HEARTBEAT, Plan, pick};
+use super::runner::{run_seeds, seeds};
 use super::site::{ONE, STEP, Site, THREE, TWO, kib};
+use super::world::World;
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::server::NoAnswer;
@@ -206,4 +210,31 @@ fn a_question_passes_over_a_replica_for_which_it_is_too_large() {
     assert_eq!(ask(2), [Ok(THREE)]);
     let reason = ReturnReason::TooLarge { limit: 1 << 20 };
     assert_eq!(ask(2_000), [Err(NoAnswer::Returned { pid: TWO, reason, may_have_run: false })]);
+}
+
+/// Servers that ask each other drain again and again, while frames are lost, repeated and late.
+fn with_frequent_drains(mut plan: Plan, rng: &mut Rng) -> Plan {
+    plan.faults.truncate(2);
+    plan.faults.extend([Fault::Drain, Fault::Drain, Fault::StopReading]);
+    Plan {
+        servers: 3,
+        fault_period: Duration::from_secs(8),
+        fault_interval: ms(1_000),
+        longest_fault: ms(pick(rng, &[500, 3_000])),
+        detours: pick(rng, &[0, 30]),
+        inbox: pick(rng, &[1, 4]),
+        questions: true,
+        ..plan
+    }
+}
+
+#[test]
+fn a_question_that_passes_over_a_draining_peer_runs_at_most_once() {
+    run_seeds(seeds() / 2, |seed| {
+        let mut world = World::new(seed, with_frequent_drains);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.check_questions();
+    });
 }
