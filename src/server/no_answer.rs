@@ -28,6 +28,15 @@ pub enum NoAnswer {
     /// The list that was passed to [`ask_any`](crate::Asker::ask_any) has no peer of this server.
     #[error("there is nobody to ask, because the list has no peer of this server")]
     NobodyToAsk,
+    /// The peer has [refused](crate::Asker::refuse) the question.
+    #[error("peer {pid} has refused the question: {}", reason.escape_debug())]
+    #[non_exhaustive]
+    Refused {
+        /// The pid that was asked.
+        pid: Pid,
+        /// The text that the peer has given.
+        reason: String,
+    },
     /// No answer arrived in time. A later answer is dropped.
     ///
     /// If there is no diagnosis, the cause is often in the peer's application:
@@ -137,6 +146,7 @@ impl NoAnswer {
     pub fn may_have_run(&self) -> bool {
         match *self {
             Self::NoSuchPeer { .. } | Self::AskedSelf { .. } | Self::NobodyToAsk => false,
+            Self::Refused { .. } => true,
             Self::TimedOut { may_have_run, .. }
             | Self::Returned { may_have_run, .. }
             | Self::PeerGone { may_have_run, .. }
