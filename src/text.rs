@@ -1,4 +1,4 @@
-//! Text as editors save it.
+//! Text from outside: as editors save it, and as peers send it.
 
 use std::ops::{Index, RangeFrom};
 
@@ -21,4 +21,18 @@ where
     T: AsRef<[u8]> + Index<RangeFrom<usize>, Output = T> + ?Sized,
 {
     if text.as_ref().starts_with(BYTE_ORDER_MARK) { &text[BYTE_ORDER_MARK.len()..] } else { text }
+}
+
+/// Escapes the control characters in a text from the network, so that it cannot forge a line in a
+/// log, or control a terminal.
+pub(crate) fn escape_control(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            escaped.extend(character.escape_default());
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
 }

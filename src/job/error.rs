@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Pid;
+use crate::text::escape_control;
 
 /// The error that the closure of a [`Job`](crate::Job) returns. The operator `?` converts most
 /// errors into it.
@@ -112,14 +113,7 @@ impl Display for Failure {
     /// Writes the message in one piece. Standard error has no buffer, and the servers of a job fail
     /// at the same moment, so separate writes would interleave on a shared terminal.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let mut message = format!("server {} ", self.server);
-        for character in self.reason.chars() {
-            if character.is_control() {
-                message.extend(character.escape_default());
-            } else {
-                message.push(character);
-            }
-        }
+        let message = format!("server {} {}", self.server, escape_control(&self.reason));
         f.write_str(&message)
     }
 }

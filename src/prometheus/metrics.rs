@@ -100,6 +100,9 @@ pub(super) const METRICS: &[Metric] = &[
             STATES.map(|(state, name)| (name, (peer.state == state).into()))
         })
     }),
+    gauge("peer_draining", "1 from the peer's drain until its restart.", |stats| {
+        each(stats, |peer| peer.draining.into())
+    }),
     counter("peer_accepted_messages", "Messages taken from the outboxes.", |stats| {
         each(stats, |peer| peer.accepted)
     }),

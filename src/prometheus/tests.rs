@@ -61,7 +61,7 @@ fn stats_of_different_numbers() -> Stats {
         peers: vec![PeerStats {
             pid: Pid::new(2),
             state: PeerState::OneWay,
-            draining: false,
+            draining: true,
             incarnation: None,
             last_heard: Some(seconds(41)),
             rtt: Some(seconds(42)),
@@ -123,6 +123,7 @@ fn each_number_of_the_statistics_has_one_series() {
     for sample in [
         &format!(r#"server_info{{pid="1",version="{version}"}} 1"#),
         r#"rejected_total{reason="other_cluster"} 63.0"#,
+        r#"peer_draining{peer="2"} 1.0"#,
         r#"peer_state{peer="2",state="one-way"} 1.0"#,
         r#"peer_state{peer="2",state="up"} 0.0"#,
         r#"peer_sent_messages_total{peer="2"} 26.0"#,

@@ -38,8 +38,8 @@ pub(super) struct Drain {
     /// Whether the deadline has come before the application ended the server, which therefore shuts
     /// down by itself.
     pub(super) has_timed_out: bool,
-    /// Until when an outbox may linger for a peer that is away. The application needs the rest of
-    /// the timeout to handle its inbox.
+    /// Until when an outbox or a call may wait for a peer that is away. The application needs the
+    /// rest of the timeout to handle its inbox.
     pub(super) lingers_until: Time,
     /// An unused outbox. A worker may drop the mailbox when its inbox ends, and that must not tell
     /// the peers that this server has finished.

@@ -9,7 +9,7 @@ use crate::threads::ending::Ending;
 use crate::threads::flush::FlushRequest;
 
 /// A request from the application to the output thread. Few of them wait, because a thread that
-/// flushes waits for the result, or for at least a second, and every other kind is sent only once.
+/// flushes waits for the result, or for at least a second, and at most one of each other kind waits.
 #[derive(Debug)]
 pub(crate) enum Request {
     Flush(FlushRequest),
@@ -20,6 +20,8 @@ pub(crate) enum Request {
         done: Sender<()>,
     },
     End(Ending),
+    /// A call has started that times out before the thread would look at the calls again.
+    TimeOutCalls,
     /// Ends both threads at once, as if the process was killed.
     #[cfg(feature = "testing")]
     Abort,

@@ -115,6 +115,18 @@ fn the_timeout_of_a_drain_releases_a_blocked_handler() {
 }
 
 #[test]
+fn the_timeout_of_a_drain_names_the_peers_of_the_open_calls() {
+    let (_guard, log) = subscribe();
+    let [(_one, server_one), (two, _server_two)] = Cluster::simulated(2).start_all();
+    let call = Call::start(&server_one, TWO, "never answered");
+    receive(&two);
+    server_one.drain(Duration::ZERO);
+    await_warning(&log, "Its open calls were waiting for peer 2");
+    let error = call.result().unwrap_err();
+    assert!(error.to_string().ends_with("because its drain has timed out"), "{error}");
+}
+
+#[test]
 fn further_outboxes_and_answers_fail_once_a_drain_has_timed_out() {
     let [(one, server_one), (_two, server_two)] = Cluster::simulated(2).start_all();
     let _call = Call::start(&server_two, ONE, "question");

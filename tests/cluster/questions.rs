@@ -2,6 +2,8 @@
 //! arrived.
 
 mod backpressure;
+mod caller;
+mod refusals;
 
 use std::thread;
 use std::time::Duration;

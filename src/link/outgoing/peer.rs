@@ -29,6 +29,9 @@ pub(crate) struct PeerView {
     /// An older frame that arrives out of order does not reset this flag.
     has_last_ack: bool,
     acknowledges_falsely: bool,
+    /// Whether any frame of the peer's current process has said that it drains. A late frame does
+    /// not reset this flag either.
+    has_begun_drain: bool,
     progressed_at: Time,
     /// When the last pause of this server ended.
     resumed_at: Time,
@@ -68,6 +71,7 @@ impl PeerView {
             status: PeerStatus::awaited(now),
             has_last_ack: false,
             acknowledges_falsely: false,
+            has_begun_drain: false,
             progressed_at: now,
             resumed_at: Time::START,
         }
@@ -93,6 +97,7 @@ impl PeerView {
         let confirmed_at = before.confirmed_at.max(status.confirmed_at);
         self.status = PeerStatus { ack_timing, confirmed_at, ..*status };
         self.acknowledges_falsely = false;
+        self.has_begun_drain = status.is_draining || self.has_begun_drain && !change.restarted;
         if change.restarted || change.returned {
             self.has_last_ack = false;
         }
@@ -193,6 +198,10 @@ impl PeerView {
     /// still receives answers.
     pub(crate) fn is_draining(&self) -> bool {
         self.status.is_draining
+    }
+
+    pub(super) fn has_begun_drain(&self) -> bool {
+        self.has_begun_drain
     }
 
     /// Returns whether the peer's application shut down or dropped its `Server` before finishing.

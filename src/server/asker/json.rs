@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::{AnswerError, Asker};
 use crate::id::Pid;
 use crate::message::{Envelope, to_json};
-use crate::server::no_answer::NoAnswer;
+use crate::no_answer::NoAnswer;
 
 impl Asker {
     /// Works like [`ask`](Self::ask), but sends the question as JSON, and parses the answer.

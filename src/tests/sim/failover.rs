@@ -7,14 +7,15 @@ use crossbeam_channel::never;
 use fastrand::Rng;
 
 use super::faults::Fault;
-use super::plan::{HEARTBEAT, Plan, pick};
+use super::plan::{HEARTBEAT, PEER_TIMEOUT, Plan, pick};
 use super::runner::{run_seeds, seeds};
 use super::site::{ONE, STEP, Site, THREE, TWO, kib};
 use super::world::World;
 use crate::event::ReturnReason;
 use crate::id::Pid;
-use crate::server::NoAnswer;
-use crate::server::call::{Call, Step};
+use crate::no_answer::NoAnswer;
+use crate::server::Results;
+use crate::stats::PeerState;
 use crate::tests::fixtures::ms;
 use crate::threads::ending::Ending;
 
@@ -23,7 +24,7 @@ const REPLICAS: [Pid; 2] = [TWO, THREE];
 /// Server 1 begins a call in each step, and the replicas answer in the step in which they read.
 #[derive(Default)]
 struct Client {
-    calls: Vec<Call<'static>>,
+    calls: Vec<Results<()>>,
     begun: u64,
     /// The questions that have run.
     ran: BTreeSet<u64>,
@@ -50,7 +51,7 @@ impl Client {
                 site.server(replica).asker.as_ref().unwrap().answer(&question, "done").unwrap();
             }
         }
-        self.calls.retain_mut(|call| {
+        self.calls.retain(|call| {
             let Some(result) = poll(call) else { return true };
             self.results.push(result);
             false
@@ -66,15 +67,20 @@ impl Client {
 }
 
 /// Returns who has answered a call, or `None` if it has to wait.
-fn poll(call: &mut Call<'_>) -> Option<Result<Pid, NoAnswer>> {
-    loop {
-        match call.step(Duration::ZERO) {
-            Ok(Step::Advanced) => {}
-            Ok(Step::Pending) => return None,
-            Ok(Step::Answered(answer)) => return Some(Ok(answer.from)),
-            Err(no_answer) => return Some(Err(no_answer)),
-        }
+fn poll(call: &Results<()>) -> Option<Result<Pid, NoAnswer>> {
+    let ((), result) = call.try_recv().ok()?;
+    Some(result.map(|answer| answer.from).map_err(without_diagnosis))
+}
+
+fn without_diagnosis(error: NoAnswer) -> NoAnswer {
+    match error {
+        NoAnswer::PeerGone { pid, may_have_run, .. } => gone(pid, may_have_run),
+        error => error,
     }
+}
+
+fn gone(pid: Pid, may_have_run: bool) -> NoAnswer {
+    NoAnswer::PeerGone { pid, diagnosis: None, may_have_run }
 }
 
 /// Returns the results of steady calls, in the middle of which the preferred replica goes.
@@ -158,15 +164,14 @@ fn a_call_stops_waiting_for_a_successor_if_the_draining_peer_finishes() {
     let site = &mut Site::new(2);
     site.drain(TWO, ms(8_000));
     site.run_for(HEARTBEAT, |_| {});
-    let mut call = site.server(ONE).call(&[TWO], kib(1));
-    site.run_for(HEARTBEAT, |_| assert_eq!(poll(&mut call), None));
+    let call = site.server(ONE).call(&[TWO], kib(1));
+    site.run_for(HEARTBEAT, |_| assert_eq!(poll(&call), None));
     site.end(TWO, Ending::Finish);
     site.run_for(HEARTBEAT, |_| {});
-    let gone = NoAnswer::PeerGone { pid: TWO, diagnosis: None, may_have_run: false };
-    assert_eq!(poll(&mut call), Some(Err(gone)));
+    assert_eq!(poll(&call), Some(Err(gone(TWO, false))));
 
-    let mut later_call = site.server(ONE).call(&[TWO], kib(1));
-    assert_eq!(poll(&mut later_call), None, "it waits, as for any peer that is away");
+    let later_call = site.server(ONE).call(&[TWO], kib(1));
+    assert_eq!(poll(&later_call), None, "it waits, as for any peer that is away");
 }
 
 #[test]
@@ -178,8 +183,7 @@ fn no_call_fails_if_the_preferred_replica_drops_its_inbox() {
 #[test]
 fn a_crash_fails_only_the_calls_that_may_have_run() {
     let results = calls_beside(|site, _| site.kill(TWO));
-    let gone = NoAnswer::PeerGone { pid: TWO, diagnosis: None, may_have_run: true };
-    assert_eq!(results, [Ok(TWO), Err(gone), Ok(THREE)]);
+    assert_eq!(results, [Ok(TWO), Err(gone(TWO, true)), Ok(THREE)]);
 }
 
 #[test]
@@ -210,6 +214,59 @@ fn a_question_passes_over_a_replica_for_which_it_is_too_large() {
     assert_eq!(ask(2), [Ok(THREE)]);
     let reason = ReturnReason::TooLarge { limit: 1 << 20 };
     assert_eq!(ask(2_000), [Err(NoAnswer::Returned { pid: TWO, reason, may_have_run: false })]);
+}
+
+#[test]
+fn calls_stay_away_from_a_replica_that_is_heard_again_but_cannot_hear_them() {
+    let results = calls_beside(|site, client| {
+        site.run_for(STEP * 10, |site| client.proceed(site));
+        site.cut(ONE, TWO, PEER_TIMEOUT * 5);
+        site.cut(TWO, ONE, PEER_TIMEOUT * 2);
+        site.run_for(PEER_TIMEOUT + HEARTBEAT, |_| {});
+        site.run_for(PEER_TIMEOUT * 3, |site| client.step(site));
+        let now = site.now;
+        assert_eq!(site.server(ONE).stats_of(TWO, now).state, PeerState::OneWay);
+        site.run_for(PEER_TIMEOUT * 2, |site| client.step(site));
+    });
+    assert_eq!(results, [Ok(TWO), Ok(THREE), Ok(TWO)]);
+}
+
+#[test]
+fn an_open_call_fails_once_its_peer_counts_as_one_way() {
+    let site = &mut Site::new(2);
+    site.cut(ONE, TWO, PEER_TIMEOUT * 5);
+    let call = site.server(ONE).call(&[TWO], kib(1));
+    site.run_for(PEER_TIMEOUT + HEARTBEAT, |_| {});
+    assert_eq!(poll(&call), Some(Err(gone(TWO, true))));
+}
+
+#[test]
+fn in_a_drain_calls_wait_for_a_peer_only_for_the_first_quarter() {
+    let site = &mut Site::new(3);
+    site.kill(THREE);
+    site.drain(TWO, ms(60_000));
+    site.run_for(HEARTBEAT * 2, |_| {});
+    let calls = REPLICAS.map(|replica| site.server(ONE).call(&[replica], kib(1)));
+    site.drain(ONE, ms(8_000));
+    site.run_for(ms(2_000), |_| assert_eq!(calls.each_ref().map(poll), [None, None]));
+    site.run_for(STEP, |_| {});
+    assert_eq!(calls.each_ref().map(poll), REPLICAS.map(|pid| Some(Err(gone(pid, false)))));
+
+    let late_call = site.server(ONE).call(&REPLICAS, kib(1));
+    assert_eq!(poll(&late_call), Some(Err(gone(TWO, false))));
+}
+
+#[test]
+fn a_call_that_outlasts_a_drain_says_so() {
+    let site = &mut Site::new(2);
+    let call = site.server(ONE).call(&[TWO], kib(1));
+    site.drain(ONE, ms(8_000));
+    site.await_end(ONE, |_| {});
+    let error = poll(&call).unwrap().unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "this server can make no more calls, because its drain has timed out"
+    );
 }
 
 /// Servers that ask each other drain again and again, while frames are lost, repeated and late.

@@ -6,6 +6,7 @@ use fastrand::Rng;
 use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, Recipient, Role};
 use crate::tests::sim::plan::Plan;
+use crate::threads::questions::refusal::{self, Meaning};
 
 /// A pid that belongs to no server.
 pub(super) const UNKNOWN_PID: Pid = Pid::new(99);
@@ -23,7 +24,8 @@ impl Record {
 
     pub(super) fn of(envelope: &Envelope) -> Self {
         let mut msg = &envelope.msg[..];
-        let record = Self { writer: msg.get_u64(), serial: msg.get_u64() };
+        // The first byte can mark a declined question.
+        let record = Self { writer: msg.get_u64() << 8 >> 8, serial: msg.get_u64() };
         let id = envelope.msg_id;
         let other = envelope.is_question() || is_answer(envelope) || is_forwarded(envelope);
         assert!(other || id == 0 || id as u64 == record.serial, "{record:?} has the id {id}");
@@ -60,7 +62,11 @@ impl QuestionId {
 
     /// Reads the id of the question that the envelope is or answers.
     pub(super) fn of(envelope: &Envelope) -> Self {
-        let mut msg = &envelope.msg[Record::LEN..];
+        Self::in_msg(&envelope.msg)
+    }
+
+    pub(super) fn in_msg(msg: &[u8]) -> Self {
+        let mut msg = &msg[Record::LEN..];
         Self { asker: msg.get_u64(), number: msg.get_u64() }
     }
 
@@ -95,6 +101,15 @@ pub(super) fn is_forwarded(envelope: &Envelope) -> bool {
 /// Whether an envelope is an answer, sent or received.
 pub(super) fn is_answer(envelope: &Envelope) -> bool {
     envelope.role == Role::ANSWER || envelope.role.answers()
+}
+
+/// Turns the message of an answer into one that declines the question, and still has its record.
+pub(super) fn declining(answer: &[u8]) -> Bytes {
+    [&refusal::DECLINED, &answer[1..]].concat().into()
+}
+
+pub(super) fn is_decline(answer: &Envelope) -> bool {
+    Meaning::of(answer).1 == Meaning::Declined
 }
 
 /// The delivery options of an envelope.

@@ -249,7 +249,7 @@ impl Process {
         }
         self.note_input_change();
         self.read_events(world);
-        self.check_answers(world);
+        self.check_calls(world);
         self.peer_states.check_silence(self.id);
         self.peer_states.note_absences(now);
         let ending = self.output.logic.as_ref().and_then(output::Output::ending);

@@ -13,10 +13,9 @@ use crate::link::frame::Frame;
 use crate::link::{Limits, MIN_WINDOW, OnOutage};
 use crate::message::Envelope;
 use crate::server::assembly::{ServerParts, Transport};
-use crate::server::call::Call;
 use crate::server::conclusion::{Conclusion, Findings};
 use crate::server::outboxes::Outboxes;
-use crate::server::{Asker, Mailbox};
+use crate::server::{Asker, Mailbox, Results};
 use crate::stats::{PeerStats, Stats};
 use crate::tests::fixtures::{self, VirtualClock, process};
 use crate::tests::sim::plan::{LINGER, NEVER};
@@ -135,10 +134,11 @@ impl Server {
         self.outboxes.open(peer)
     }
 
-    /// Begins a call that never times out.
-    pub(super) fn call(&self, peers: &[Pid], msg: Bytes) -> Call<'static> {
-        let questions = Arc::clone(&self.shared.questions);
-        Call::new(questions, Arc::clone(&self.outboxes), peers.to_vec().into(), msg, Duration::MAX)
+    /// Starts a call that never times out.
+    pub(super) fn call(&self, peers: &[Pid], msg: Bytes) -> Results<()> {
+        let (caller, results) = self.asker.as_ref().expect("the server has an asker").calls();
+        caller.start((), peers, msg, Duration::MAX);
+        results
     }
 
     pub(super) fn end(&mut self, ending: Ending) {
@@ -244,7 +244,7 @@ impl Server {
         };
         self.input_due = self.input_wait.timeout.map_or(NEVER, |timeout| now + timeout);
         // Only the audit of a `World` needs this record, which would keep all answers alive.
-        self.shared.questions.take_passed();
+        self.shared.questions.lock().take_passed();
         self.shared.answering.take_expired();
     }
 

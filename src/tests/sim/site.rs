@@ -16,7 +16,7 @@ use crate::tests::fixtures::{ms, process};
 use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
 use crate::time::Time;
-use crate::transport::memory::network::Network;
+use crate::transport::memory::network::{Network, Route};
 
 pub(super) const ONE: Pid = Pid::new(1);
 pub(super) const TWO: Pid = Pid::new(2);
@@ -88,6 +88,11 @@ impl Site {
 
     pub(super) fn kill(&mut self, pid: Pid) {
         self.running.remove(&pid).expect("the server runs").server.close(&mut self.network);
+    }
+
+    /// Lets nothing through from one server to another for this long.
+    pub(super) fn cut(&mut self, from: Pid, to: Pid, time: Duration) {
+        self.network.line(Route { from, to }).faults.cut_until = self.now + time;
     }
 
     pub(super) fn drain(&mut self, pid: Pid, timeout: Duration) {

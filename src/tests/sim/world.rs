@@ -427,7 +427,7 @@ impl World {
 
     /// Whether no envelope is on its way. Those for a closed inbox wait for the next process.
     fn has_delivered_all(&self, from: &Process, to: &Process) -> bool {
-        let will_ask = to.is_open() && from.app.asking.unsent_calls().any(|peer| peer == to.pid);
+        let will_ask = to.is_open() && from.app.asking.will_ask(to.pid, to.id);
         !to.is_inbox_open() || self.audit.pending(from.id, to.pid) == 0 && !will_ask
     }
 

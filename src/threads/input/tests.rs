@@ -215,7 +215,7 @@ fn answers_do_not_make_the_thread_wait_for_an_unread_inbox() {
     let answer = Envelope { role: Role::ANSWER, ..Envelope::to(OWN, "an answer") };
     bench.put_frame(Header { stream: StreamId::ANSWERS, ..header(1) }, pack(&[answer]));
     assert!(!bench.waits(100).for_inbox);
-    assert_eq!(bench.input.questions.take_passed().len(), 1);
+    assert_eq!(bench.input.questions.lock().take_passed().len(), 1);
 }
 
 #[test]

@@ -110,7 +110,7 @@ impl Returns {
     /// Emits a `Returned` event. For a question, the asker gets an error instead.
     pub(super) fn hand_back(&mut self, peer: Pid, envelope: Envelope, reason: ReturnReason) {
         if envelope.is_question() {
-            self.questions.return_to_asker(peer, &envelope, reason);
+            self.questions.lock().return_to_asker(peer, &envelope, reason);
             return;
         }
         let mut entry = None;

@@ -1,21 +1,56 @@
-//! Test-only access to the table of open questions, for the simulation.
+//! Test-only access to the table of calls, for the simulation.
 
-use super::{Asked, Passed, Questions};
+use std::mem;
 
-impl Questions {
-    /// Returns the envelopes that have ended at this table since the last call, in order.
-    pub(crate) fn take_passed(&self) -> Vec<Passed> {
-        std::mem::take(&mut self.state().passed)
-    }
+use bytes::Bytes;
+use crossbeam_channel::Sender;
 
-    pub(crate) fn open_count(&self) -> usize {
-        self.state().peers.values().map(|peer| peer.open.len()).sum()
-    }
+use super::Table;
+use crate::event::ReturnReason;
+use crate::id::Pid;
+use crate::message::Envelope;
+
+/// A log entry that tells the simulation what became of a question.
+#[derive(Debug)]
+pub(crate) enum Passed {
+    /// A call has chosen a process for this question.
+    Asked(Envelope),
+    /// The call with this message has taken back its question, which it says has not run.
+    Repeated(Bytes),
+    /// An answer arrived, possibly after its call had ended.
+    Answer(Envelope),
+    /// A question was undeliverable.
+    Returned { peer: Pid, question: Envelope, reason: ReturnReason },
+    /// A draining or stopping peer has not acknowledged a question.
+    Unread { peer: Pid, question: Envelope },
+    /// A question was dropped as it left its outbox.
+    Withheld(Envelope),
 }
 
-impl Asked {
-    /// Returns whether the question has no outcome yet.
-    pub(crate) fn is_open(&self) -> bool {
-        self.outcome.is_empty()
+pub(crate) struct OpenCall {
+    pub(crate) msg: Bytes,
+    pub(crate) may_have_run: bool,
+}
+
+impl Table {
+    /// Returns the entries of the log since the last call, in order.
+    pub(crate) fn take_passed(&mut self) -> Vec<Passed> {
+        mem::take(&mut self.passed)
+    }
+
+    pub(crate) fn open_calls(&self) -> Vec<OpenCall> {
+        let calls = self.calls.values();
+        calls
+            .map(|call| OpenCall { msg: call.msg.clone(), may_have_run: call.may_have_run() })
+            .collect()
+    }
+
+    /// Makes the table use the outbox that `wrap` returns for each real one.
+    pub(crate) fn wrap_outboxes(
+        &mut self,
+        wrap: impl Fn(Sender<Envelope>) -> Sender<Envelope> + Send + 'static,
+    ) {
+        let open = mem::replace(&mut self.open_outbox, Box::new(|_| unreachable!()));
+        self.open_outbox = Box::new(move |peer| wrap(open(peer)));
     }
 }

@@ -1,10 +1,10 @@
 //! Tracks every question: the process that it reached, and the result that the asker got.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::server::NoAnswer;
+use crate::no_answer::NoAnswer;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::QuestionId;
 use crate::time::Time;
@@ -25,10 +25,14 @@ struct Question {
     until: Time,
     /// The only process that may read the question, if there is one at the moment.
     receiver: Option<ProcessId>,
-    /// Whether this process read the question.
+    /// Whether this process read the question, unless its asker has learned that it was declined.
     reached: bool,
     /// Whether this process sent an answer.
     answered: bool,
+    /// Whether this process sent a refusal.
+    refused: bool,
+    /// The processes that have declined the question instead of running it.
+    declined_by: BTreeSet<ProcessId>,
     /// Whether the asker no longer waits.
     completed: bool,
 }
@@ -38,7 +42,7 @@ impl QuestionAudit {
         self.questions.get_mut(&id).unwrap_or_else(|| panic!("{id:?} was never asked"))
     }
 
-    /// Records a call of `ask`.
+    /// Records the start of a call.
     pub(crate) fn open(&mut self, id: QuestionId, peer: Pid, until: Time) {
         let question = Question {
             peer,
@@ -46,6 +50,8 @@ impl QuestionAudit {
             receiver: None,
             reached: false,
             answered: false,
+            refused: false,
+            declined_by: BTreeSet::new(),
             completed: false,
         };
         let previous = self.questions.insert(id, question);
@@ -55,6 +61,7 @@ impl QuestionAudit {
     /// Records to which process a question goes.
     pub(crate) fn address(&mut self, id: QuestionId, peer: Pid, receiver: ProcessId) {
         let question = self.question(id);
+        assert!(!question.declined_by.contains(&receiver), "{receiver} has declined {id:?}");
         question.peer = peer;
         question.receiver = Some(receiver);
     }
@@ -89,6 +96,30 @@ impl QuestionAudit {
         self.question(id).answered = true;
     }
 
+    pub(crate) fn refuse(&mut self, id: QuestionId) {
+        self.question(id).refused = true;
+    }
+
+    pub(crate) fn decline(&mut self, id: QuestionId, by: ProcessId) {
+        self.question(id).declined_by.insert(by);
+    }
+
+    /// Records that the asker has learned of a decline. Only then may it deny that the question ran.
+    pub(crate) fn accept_decline(&mut self, id: QuestionId, by: ProcessId) {
+        let question = self.question(id);
+        assert_eq!(Some(by), question.receiver, "another process declined {id:?}");
+        assert!(question.declined_by.contains(&by), "{id:?} was not declined");
+        question.reached = false;
+    }
+
+    /// Records that the application has dropped the results of a call.
+    pub(crate) fn abandon(&mut self, id: QuestionId, may_have_run: bool) {
+        if !may_have_run {
+            self.deny(id);
+        }
+        self.question(id).completed = true;
+    }
+
     /// Records the answer that the asker gets.
     pub(crate) fn complete(&mut self, id: QuestionId, answer: &Envelope) {
         let question = self.question(id);
@@ -105,6 +136,8 @@ impl QuestionAudit {
         if !no_answer.may_have_run() {
             self.deny(id);
         }
+        let is_refusal = matches!(no_answer, NoAnswer::Refused { .. });
+        assert!(!is_refusal || self.question(id).refused, "{id:?} was not refused");
         self.failures.push((id, no_answer));
         self.question(id).completed = true;
     }

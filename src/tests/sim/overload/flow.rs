@@ -8,7 +8,7 @@ use crossbeam_channel::Sender;
 
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::server::call::{Call, Step};
+use crate::server::Results;
 use crate::tests::sim::plan::NEVER;
 use crate::tests::sim::server::Server;
 use crate::time::Time;
@@ -59,7 +59,7 @@ pub(super) struct Flow {
     msg: Bytes,
     /// `None` for calls.
     outbox: Option<Sender<Envelope>>,
-    calls: VecDeque<Call<'static>>,
+    calls: VecDeque<Results<()>>,
     /// When the next message may be sent.
     next_at: Time,
     /// When each message was sent that is unread, or whose call is open.
@@ -156,10 +156,10 @@ impl Flow {
 
     /// Collects the answers that have arrived, and sends the messages that are due.
     pub(super) fn run(&mut self, sender: &Server, receiver: &Server, now: Time) {
-        while let Some(call) = self.calls.front_mut() {
-            let Some(answer) = advance(call) else { break };
+        while let Some(call) = self.calls.front() {
+            let Ok(((), answer)) = call.try_recv() else { break };
             self.calls.pop_front();
-            self.complete(answer.msg.len(), now);
+            self.complete(answer.unwrap().msg.len(), now);
         }
         while self.due() <= now {
             self.send(sender);
@@ -175,9 +175,7 @@ impl Flow {
             outbox.try_send(Envelope::to(self.traffic.to, msg)).unwrap();
             return;
         }
-        let mut call = sender.call(&[self.traffic.to], msg);
-        advance(&mut call);
-        self.calls.push_back(call);
+        self.calls.push_back(sender.call(&[self.traffic.to], msg));
     }
 
     /// Records that the receiver has just read the next message. Answers it if it is a question.
@@ -228,16 +226,5 @@ impl Flow {
         self.note_wait(now);
         self.note_overtakers(receiver.taken);
         self.outcome
-    }
-}
-
-/// Lets a call proceed until it has to wait. Returns its answer if that has arrived.
-fn advance(call: &mut Call<'_>) -> Option<Envelope> {
-    loop {
-        match call.step(Duration::ZERO).unwrap() {
-            Step::Advanced => {}
-            Step::Pending => return None,
-            Step::Answered(answer) => return Some(answer),
-        }
     }
 }

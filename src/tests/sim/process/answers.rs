@@ -1,9 +1,10 @@
-//! Answers questions from peers: some of them late, twice or never.
+//! Answers questions from peers: some of them late, twice or never. Refuses and declines others.
 
 use std::time::Duration;
 
 use crossbeam_channel::TrySendError;
 
+use super::asking::Response;
 use super::state::Process;
 use crate::message::Envelope;
 use crate::server::AnswerError;
@@ -11,6 +12,7 @@ use crate::tests::sim::audit::{ANSWERS, REPLIES};
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId};
 use crate::tests::sim::plan::up_to;
+use crate::threads::questions::refusal;
 
 /// The longest delay of an answer.
 const MAX_DELAY: Duration = Duration::from_secs(6);
@@ -28,10 +30,16 @@ impl Process {
                 1 => 2,
                 _ => 1,
             };
+            let declines = !world.healed && world.rng.u32(..6) == 0;
             for _ in 0..times {
+                let response = match world.rng.u32(..6) {
+                    _ if declines => Response::Decline,
+                    0 if !world.healed => Response::Refuse,
+                    _ => Response::Answer,
+                };
                 let delay =
                     if world.rng.bool() { up_to(world.rng, MAX_DELAY) } else { Duration::ZERO };
-                self.app.asking.scheduled.push((world.now + delay, question.clone()));
+                self.app.asking.scheduled.push((world.now + delay, question.clone(), response));
             }
         }
     }
@@ -48,16 +56,16 @@ impl Process {
 
     /// Sends the answers that are due. Those that find no space are tried again later.
     pub(super) fn send_answers(&mut self, world: &mut Context<'_>) {
-        for (due, question) in std::mem::take(&mut self.app.asking.scheduled) {
+        for (due, question, response) in std::mem::take(&mut self.app.asking.scheduled) {
             let is_due = world.healed || due <= world.now;
-            if !is_due || !self.answer(&question, world) {
-                self.app.asking.scheduled.push((due, question));
+            if !is_due || !self.answer(&question, response, world) {
+                self.app.asking.scheduled.push((due, question, response));
             }
         }
     }
 
     /// Answers through the asker or the mailbox's outbox. Returns `false` if there is no space.
-    fn answer(&mut self, question: &Envelope, world: &mut Context<'_>) -> bool {
+    fn answer(&mut self, question: &Envelope, response: Response, world: &mut Context<'_>) -> bool {
         let id = QuestionId::of(question);
         let to = question.from;
         let bytes = match (world.healed, self.app.asking.echoes) {
@@ -66,6 +74,11 @@ impl Process {
             (true, true) => question.msg.len(),
         };
         let msg = id.write(self.next_record(), bytes);
+        let reply = match response {
+            Response::Answer => question.reply(msg),
+            Response::Refuse => refusal::reply(question, msg),
+            Response::Decline => refusal::reply(question, message::declining(&msg)),
+        };
         let mailbox = match self.app.free_outbox() {
             Some(outbox) if world.rng.u32(..4) == 0 && !self.app.asking.avoids_mailbox => {
                 Some(outbox)
@@ -73,7 +86,7 @@ impl Process {
             _ => None,
         };
         let (is_sent, outbox_id) = match (mailbox, &self.app.asking.asker) {
-            (Some(outbox), _) => match outbox.try_send(question.reply(msg)) {
+            (Some(outbox), _) => match outbox.try_send(reply) {
                 Err(TrySendError::Full(_)) => return false,
                 sent => (sent.is_ok(), REPLIES),
             },
@@ -81,10 +94,10 @@ impl Process {
                 if !self.peer_states.was_replaced(to, id.asker) && !self.link(to).was_removed {
                     world.audit.questions.check_has_expired(id, world.now);
                 }
-                asker.answer(question, msg).expect("a late answer is no error");
+                asker.respond(question, |_| reply).expect("a late answer is no error");
                 return true;
             }
-            (None, Some(asker)) => match asker.answer(question, msg) {
+            (None, Some(asker)) => match asker.respond(question, |_| reply) {
                 Err(AnswerError::Full(_)) => return false,
                 Err(AnswerError::TooLarge { limit }) => {
                     assert!(bytes > limit as usize, "{id:?} has only {bytes} bytes");
@@ -96,7 +109,11 @@ impl Process {
         };
         // Otherwise this server has ended.
         if is_sent {
-            world.audit.questions.answer(id);
+            match response {
+                Response::Answer => world.audit.questions.answer(id),
+                Response::Refuse => world.audit.questions.refuse(id),
+                Response::Decline => world.audit.questions.decline(id, self.id),
+            }
             self.note_sent(to.into(), outbox_id, Mode::ForIncarnation(question.incarnation), world);
         }
         true

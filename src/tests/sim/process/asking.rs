@@ -1,29 +1,36 @@
-//! The questions that an application asks and answers.
+//! The calls that an application makes, and the questions that it answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
-use crate::server::Asker;
-use crate::server::NoAnswer;
-use crate::server::call::{Call, Stage};
-use crate::tests::sim::audit::Audit;
+use crate::no_answer::NoAnswer;
+use crate::server::{Asker, Caller, Results};
+use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::message::QuestionId;
 use crate::tests::sim::plan::NEVER;
+use crate::threads::questions::Questions;
 use crate::time::Time;
 
 /// The questions that the application asks, and those that it must answer.
 #[derive(Default)]
 pub(crate) struct Asking {
     pub(super) asker: Option<Asker>,
+    /// The set to which new calls belong.
+    pub(super) set: Option<(Caller<QuestionId>, Results<QuestionId>)>,
+    pub(super) taps: Option<Taps>,
     /// How many askers were created.
     pub(super) askers: u32,
     pub(super) asked: u64,
     pub(super) open: Vec<Question>,
+    /// The peers that calls had no reason to pass over at the last check.
+    pub(super) could_ask: BTreeSet<Pid>,
     /// The questions that were read and not handled yet.
     pub(super) read: Vec<Envelope>,
-    /// The questions that will be answered, and when.
-    pub(super) scheduled: Vec<(Time, Envelope)>,
+    /// The questions that will be answered, when, and how.
+    pub(super) scheduled: Vec<(Time, Envelope, Response)>,
     /// Whether all answers go through the asker, and none through the outbox of the mailbox.
     pub(crate) avoids_mailbox: bool,
     /// Whether the answers after the faults are as long as their questions, instead of short.
@@ -36,17 +43,27 @@ pub(crate) struct Asking {
     pub(crate) unanswered: BTreeMap<Pid, NoAnswer>,
 }
 
-/// A call of `ask_any` that has not returned yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Response {
+    Answer,
+    Refuse,
+    Decline,
+}
+
+/// A call that has no result yet.
 pub(super) struct Question {
-    pub(super) call: Call<'static>,
     pub(super) id: QuestionId,
+    pub(super) results: Results<QuestionId>,
+    pub(super) candidates: Vec<Pid>,
     /// The peer that got the latest question, or else the preferred one.
     pub(super) peer: Pid,
     pub(super) bytes: usize,
     /// When the call must time out.
     pub(super) until: Time,
-    /// `None` while the call waits for the peer to come up.
+    /// `None` while the call waits for a peer to come up.
     pub(super) attempt: Option<Attempt>,
+    /// For each peer, the last process that could not take the question.
+    pub(super) skipped: BTreeMap<Pid, ProcessId>,
 }
 
 /// What the checks know about a question to one process of the peer.
@@ -55,28 +72,48 @@ pub(super) struct Attempt {
     pub(super) msg_id: i64,
     /// How many times a process of the peer had gone when the attempt began.
     pub(super) departures: u64,
-    /// Whether the question was put in its outbox.
+    /// Whether the question was put in its real outbox.
     pub(super) is_sent: bool,
     /// Whether the question was undeliverable.
     pub(super) returned: bool,
+    /// Whether the news has arrived that the receiver declines it.
+    pub(super) declined: bool,
+}
+
+/// Holds the questions on their way from the table of calls to their outboxes, so that the
+/// application can give each its record for the audit.
+pub(super) struct Taps {
+    opened: Receiver<Tap>,
+    open: Vec<Tap>,
+}
+
+pub(super) struct Tap {
+    pub(super) questions: Receiver<Envelope>,
+    pub(super) outbox: Sender<Envelope>,
+}
+
+impl Taps {
+    pub(super) fn install(questions: &Questions) -> Self {
+        let (announce, opened) = unbounded();
+        questions.lock().wrap_outboxes(move |outbox| {
+            let (tap, questions) = bounded(outbox.capacity().unwrap());
+            announce.send(Tap { questions, outbox }).unwrap();
+            tap
+        });
+        Self { opened, open: Vec::new() }
+    }
+
+    /// Returns a question for whose outbox there is space.
+    pub(super) fn poll(&mut self) -> Option<(Envelope, Sender<Envelope>)> {
+        self.open.extend(self.opened.try_iter());
+        let mut taps = self.open.iter().filter(|tap| !tap.outbox.is_full());
+        taps.find_map(|tap| Some((tap.questions.try_recv().ok()?, tap.outbox.clone())))
+    }
 }
 
 impl Question {
-    pub(super) fn is_unsent(&self) -> bool {
-        !matches!(self.call.stage(), Stage::Answer(_))
-    }
-
-    /// Whether the server's table of open questions must have an entry for the call.
-    pub(super) fn is_open(&self) -> bool {
-        match self.call.stage() {
-            Stage::Peer => false,
-            Stage::Space { asked, .. } | Stage::Answer(asked) => asked.is_open(),
-        }
-    }
-
-    /// Whether the question has this envelope under way, rather than a repetition of it.
-    pub(super) fn is_attempted_with(&self, envelope: &Envelope) -> bool {
-        self.attempt.as_ref().is_some_and(|attempt| attempt.msg_id == envelope.msg_id)
+    pub(super) fn is_sent(&self) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| attempt.is_sent)
     }
 }
 
@@ -86,6 +123,15 @@ impl Asking {
         self.asker.is_some()
     }
 
+    pub(super) fn question(&mut self, id: QuestionId) -> Option<&mut Question> {
+        self.open.iter_mut().find(|question| question.id == id)
+    }
+
+    /// Returns the attempt to which a question or its answer belongs, unless that is over.
+    pub(super) fn attempt(&mut self, id: QuestionId, number: u32) -> Option<&mut Attempt> {
+        self.question(id)?.attempt.as_mut().filter(|attempt| attempt.msg_id as u32 == number)
+    }
+
     /// How many questions still await an answer.
     pub(crate) fn pending_answers(&self) -> usize {
         self.read.len() + self.scheduled.len()
@@ -93,32 +139,30 @@ impl Asking {
 
     /// The peer of each call whose question is not in an outbox yet.
     pub(crate) fn unsent_calls(&self) -> impl Iterator<Item = Pid> {
-        self.open.iter().filter(|question| question.is_unsent()).map(|question| question.peer)
+        self.open.iter().filter(|question| !question.is_sent()).map(|question| question.peer)
+    }
+
+    /// Whether a call has yet to send its question, and may choose this process of the peer.
+    pub(crate) fn will_ask(&self, peer: Pid, process: ProcessId) -> bool {
+        self.open.iter().any(|question| match &question.attempt {
+            Some(attempt) => !attempt.is_sent && question.peer == peer,
+            None => {
+                question.candidates.contains(&peer) && question.skipped.get(&peer) != Some(&process)
+            }
+        })
     }
 
     /// Whether there is something to put in the outboxes.
     pub(super) fn is_busy(&self) -> bool {
-        let mut stages = self.open.iter().map(|question| question.call.stage());
+        let mut attempts = self.open.iter().flat_map(|question| &question.attempt);
         self.pending_answers() > 0
             || !self.final_questions.is_empty()
-            || stages.any(|stage| matches!(stage, Stage::Space { .. }))
+            || attempts.any(|attempt| !attempt.is_sent)
     }
 
     /// Whether the application waits for an answer that must arrive.
     pub(crate) fn awaits_final_answers(&self) -> bool {
         let waits = |question: &Question| question.until == NEVER;
         !self.final_questions.is_empty() || self.open.iter().any(waits)
-    }
-
-    /// Stops asking and answering. Questions in flight may still be answered.
-    pub(super) fn leave(&mut self, audit: &mut Audit) {
-        self.asker = None;
-        self.read.clear();
-        self.scheduled.clear();
-        self.final_questions.clear();
-        for question in self.open.iter().filter(|question| question.is_unsent()) {
-            audit.questions.fail(question.id, NoAnswer::ENDED_UNSENT);
-        }
-        self.open.retain(|question| !question.is_unsent());
     }
 }

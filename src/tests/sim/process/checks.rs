@@ -26,14 +26,14 @@ impl Process {
             world.network.traffic.acknowledged_bytes += envelope.msg.len() as u64;
             let by = by.to_wire();
             world.audit.link(self.id, peer).acknowledge(Record::of(&envelope), by);
-            if message::is_answer(&envelope) {
+            if message::is_answer(&envelope) && !message::is_decline(&envelope) {
                 world.audit.questions.acknowledge(QuestionId::of(&envelope), by);
             }
         }
         self.switch_url();
         self.transmit(world);
         self.read_events(world);
-        self.check_answers(world);
+        self.check_calls(world);
         self.note_output_change(world);
         self.check_stats(world);
         self.check_windows();

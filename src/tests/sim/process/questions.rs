@@ -1,30 +1,27 @@
-//! Asks peers, and checks the results.
-//!
-//! The simulation runs on a single thread, so it cannot block. It lets each real [`Call`] take
-//! its steps without any patience instead.
+//! Starts and abandons calls, and checks what they do.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use super::asking::{Attempt, Question};
+use super::asking::{Attempt, Question, Taps};
 use super::state::Process;
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::Outgoing;
 use crate::message::{Envelope, Recipient};
-use crate::server::NoAnswer;
-use crate::server::call::{Call, Stage, Step};
+use crate::no_answer::NoAnswer;
 use crate::tests::fixtures;
 use crate::tests::sim::audit::{Audit, QUESTIONS};
 use crate::tests::sim::context::Context;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::{Mode, QuestionId, Record};
 use crate::tests::sim::plan::{NEVER, up_to};
+use crate::threads::clock::TimeSource;
 use crate::threads::input::Input;
 use crate::threads::output::Output;
-use crate::threads::questions::{Passed, deadline};
+use crate::threads::questions::refusal::Meaning;
+use crate::threads::questions::{CallResult, Passed, deadline};
 use crate::time::Time;
 
 /// The longest that an application waits for an answer.
@@ -45,6 +42,7 @@ impl Process {
         let now = world.now;
         if !self.is_adding_peer() {
             self.renew_asker(world);
+            self.abandon_at_random(world);
             self.ask_peers(world);
             self.send_questions(world);
             self.schedule_answers(world);
@@ -63,14 +61,18 @@ impl Process {
         let renews = self.app.asking.askers == 0 || !world.healed && world.rng.u32(..30) == 0;
         if renews && !leaves {
             self.app.asking.asker = Some(fixtures::asker(&self.shared, &self.outboxes));
+            self.app.asking.set = None;
+            self.app.asking.taps.get_or_insert_with(|| Taps::install(&self.shared.questions));
             self.app.asking.askers += 1;
             self.wake_both();
         }
     }
 
     fn ask_peers(&mut self, world: &mut Context<'_>) {
-        if world.healed {
-            for (peer, count) in std::mem::take(&mut self.app.asking.final_questions) {
+        if !self.app.asking.holds_outbox() {
+            self.app.asking.final_questions.clear();
+        } else if world.healed {
+            for (peer, count) in mem::take(&mut self.app.asking.final_questions) {
                 for _ in 0..count {
                     self.ask(vec![peer], QuestionId::LEN, NEVER, world.audit);
                 }
@@ -83,181 +85,99 @@ impl Process {
         }
     }
 
-    /// Begins a call, which `send_questions` carries on.
+    /// Starts a call. Its questions wait for `send_questions`.
     pub(crate) fn ask(
         &mut self,
-        peers: Vec<Pid>,
+        candidates: Vec<Pid>,
         bytes: usize,
         until: Time,
         audit: &mut Audit,
     ) -> QuestionId {
-        let questions = Arc::clone(&self.shared.questions);
-        let timeout = self.own_time(until) - questions.now();
-        let peer = peers[0];
-        let outboxes = Arc::clone(&self.outboxes);
-        let call = Call::new(questions, outboxes, peers.into(), Bytes::new(), timeout);
+        let timeout = self.own_time(until) - self.clock.now();
         let asking = &mut self.app.asking;
         let id = QuestionId { asker: self.id, number: asking.asked };
         asking.asked += 1;
+        let peer = candidates[0];
         audit.questions.open(id, peer, until);
-        asking.open.push(Question { call, id, peer, bytes, until, attempt: None });
+        let asker = asking.asker.as_ref().expect("the application has an asker");
+        let (caller, results) = asking.set.get_or_insert_with(|| asker.calls());
+        caller.start(id, &candidates, id.write(Record::default(), bytes), timeout);
+        let results = results.clone();
+        let skipped = BTreeMap::new();
+        asking.open.push(Question {
+            id,
+            results,
+            candidates,
+            peer,
+            bytes,
+            until,
+            attempt: None,
+            skipped,
+        });
+        self.wake_both();
         id
     }
 
-    /// Lets each call proceed until it has to wait.
+    /// Sometimes drops the results of the oldest call, which abandons its whole set.
+    fn abandon_at_random(&mut self, world: &mut Context<'_>) {
+        let Some(oldest) = self.app.asking.open.first() else { return };
+        if !world.healed && world.rng.u32(..40) == 0 {
+            let results = oldest.results.clone();
+            self.abandon(|question| question.results.same_channel(&results), world.audit);
+        }
+    }
+
+    /// Drops the asker, and abandons all calls.
+    pub(super) fn stop_asking(&mut self, audit: &mut Audit) {
+        self.abandon(|_| true, audit);
+        let asking = &mut self.app.asking;
+        asking.asker = None;
+        asking.read.clear();
+        asking.scheduled.clear();
+        asking.final_questions.clear();
+    }
+
+    fn abandon(&mut self, select: impl Fn(&Question) -> bool, audit: &mut Audit) {
+        let calls = self.shared.questions.lock().open_calls();
+        for question in self.app.asking.open.iter().filter(|question| select(question)) {
+            let call = calls.iter().find(|call| QuestionId::in_msg(&call.msg) == question.id);
+            // A call that has just failed has nothing to abandon.
+            let may_have_run = call.is_some_and(|call| call.may_have_run);
+            assert!(question.is_sent() || !may_have_run, "{:?} cannot have run", question.id);
+            audit.questions.abandon(question.id, may_have_run);
+        }
+        self.app.asking.open.retain(|question| !select(question));
+        self.app.asking.set = None;
+    }
+
+    /// Checks the new calls, and passes all questions on to their outboxes, as far as there is space.
     pub(super) fn send_questions(&mut self, world: &mut Context<'_>) {
-        for mut question in std::mem::take(&mut self.app.asking.open) {
-            if question.is_unsent() && self.app.asking.asker.is_none() {
-                self.fail(&question, NoAnswer::ENDED_UNSENT, world.audit);
-                continue;
-            }
-            while let Some(advanced) = self.step(question, world) {
-                question = advanced;
-            }
-        }
-    }
-
-    /// Lets a call take one step, and checks it. Returns the call if it can take another at once.
-    fn step(&mut self, mut question: Question, world: &mut Context<'_>) -> Option<Question> {
-        let Question { id, until, .. } = question;
-        if let Some(envelope) = question.call.unsent_question() {
-            envelope.msg = id.write(self.next_record(), question.bytes);
-        }
-        match question.call.step(Duration::ZERO) {
-            Ok(Step::Advanced) => {
-                self.note_stage(&mut question, world);
-                return Some(question);
-            }
-            Ok(Step::Pending) => {
-                assert!(world.now < until, "{id:?} outlasts its timeout");
-                if question.attempt.is_none() {
-                    self.check_none_is_up(id, question.call.candidates(), world.audit);
+        self.check_calls(world);
+        while let Some((mut question, outbox)) = self.app.asking.taps.as_mut().and_then(Taps::poll)
+        {
+            let id = QuestionId::of(&question);
+            let number = deadline::QuestionId::of(&question).number;
+            let Envelope { to, bound_to, .. } = question;
+            question.msg = id.write(self.next_record(), question.msg.len());
+            // Otherwise this server has ended.
+            if outbox.try_send(question).is_ok() {
+                self.note_sent(to, QUESTIONS, Mode::ForIncarnation(bound_to), world);
+                if let Some(attempt) = self.app.asking.attempt(id, number) {
+                    attempt.is_sent = true;
                 }
-                self.keep(question, world.audit);
-            }
-            Ok(Step::Answered(answer)) => world.audit.questions.complete(id, &answer),
-            Err(no_answer) => {
-                self.check_failure(&question, &no_answer, world);
-                self.fail(&question, no_answer, world.audit);
-            }
-        }
-        None
-    }
-
-    /// Records that a call has reached another stage.
-    fn note_stage(&mut self, question: &mut Question, world: &mut Context<'_>) {
-        let Question { id, peer, .. } = *question;
-        match question.call.stage() {
-            Stage::Space { question: envelope, asked, .. } => {
-                question.peer = asked.peer();
-                let mut preferred = question.call.candidates().split(|pid| *pid == asked.peer());
-                self.check_none_is_up(id, preferred.next().unwrap(), world.audit);
-                question.attempt = Some(self.begin_attempt(question, envelope, world.audit));
-            }
-            Stage::Answer(_) => {
-                let attempt = question.attempt.as_mut().expect("the question has a receiver");
-                attempt.is_sent = true;
-                let mode = Mode::ForIncarnation(attempt.receiver);
-                self.note_sent(peer.into(), QUESTIONS, mode, world);
-            }
-            Stage::Peer => {
-                question.attempt = None;
-                world.audit.questions.repeat(id);
             }
         }
     }
 
-    fn begin_attempt(
-        &self,
-        question: &Question,
-        envelope: &Envelope,
-        audit: &mut Audit,
-    ) -> Attempt {
-        let Question { id, peer, until, .. } = *question;
-        assert!(self.peer_states.is_reported_up(peer), "{} asks {peer}, which is not up", self.id);
-        let deadline = deadline::QuestionId::of(envelope).deadline;
-        let expires = deadline.has_passed(self.own_time(until) + Duration::from_millis(1));
-        assert!(expires || until == NEVER, "{id:?} has a later deadline than its call");
-        let receiver = envelope.bound_to;
-        self.peer_states.check_writer(peer, process_id(receiver));
-        audit.questions.address(id, peer, process_id(receiver));
-        Attempt {
-            receiver,
-            msg_id: envelope.msg_id,
-            departures: self.peer_states.departures(peer),
-            is_sent: false,
-            returned: false,
-        }
-    }
-
-    /// Checks that a call has a reason to pass over each of these peers.
-    fn check_none_is_up(&self, id: QuestionId, peers: &[Pid], audit: &Audit) {
-        let up = peers.iter().find(|peer| self.can_ask(**peer, audit));
-        assert_eq!(up, None, "{id:?} does not ask a peer that is up");
-    }
-
-    /// Whether a call has no reason to wait for this peer.
-    fn can_ask(&self, peer: Pid, audit: &Audit) -> bool {
-        self.peer_states.is_reported_up(peer)
-            && self.peer_states.is_acquainted(peer)
-            && !audit.endings.stopping.contains(&self.peer_states.reported_process(peer))
-            && !audit.endings.draining.contains_key(&self.peer_states.reported_process(peer))
-    }
-
-    /// Whether the process that was asked has gone since.
-    fn is_gone(&self, peer: Pid, attempt: &Attempt) -> bool {
-        self.peer_states.departures(peer) > attempt.departures
-    }
-
-    /// Checks that a call has a reason to fail. The audit checks a claim that it has not run.
-    fn check_failure(&self, question: &Question, no_answer: &NoAnswer, world: &Context<'_>) {
-        let Question { id, peer, until, .. } = *question;
-        let now = world.now;
-        let candidates = question.call.candidates();
-        let was_removed = |pid: &Pid| self.link(*pid).was_removed;
-        let has_cause = match (no_answer, &question.attempt) {
-            (NoAnswer::TimedOut { pid, .. }, None) => {
-                (*pid == peer || candidates.contains(pid)) && now >= until
-            }
-            (NoAnswer::TimedOut { pid, .. }, Some(_)) => *pid == peer && now >= until,
-            (NoAnswer::NoSuchPeer { .. } | NoAnswer::NobodyToAsk, None) => {
-                candidates.iter().all(was_removed)
-            }
-            (NoAnswer::PeerGone { pid, .. }, None) => world.audit.endings.may_finish_a_drain(*pid),
-            (NoAnswer::PeerGone { pid, .. }, Some(attempt)) => {
-                *pid == peer && (attempt.returned || self.is_gone(peer, attempt))
-            }
-            (NoAnswer::Returned { pid, .. }, Some(attempt)) => *pid == peer && attempt.returned,
-            // The outboxes close before the inbox does.
-            (NoAnswer::Ended { .. }, Some(Attempt { is_sent: false, .. })) => {
-                self.output.logic.as_ref().is_none_or(|output| output.ending().is_some())
-            }
-            (NoAnswer::Ended { .. }, _) => !self.is_inbox_open(),
-            _ => false,
-        };
-        assert!(has_cause, "{id:?} fails without a reason: {no_answer}");
-        let is_sent = question.attempt.as_ref().is_some_and(|attempt| attempt.is_sent);
-        assert!(is_sent || !no_answer.may_have_run(), "{id:?} cannot have run: {no_answer}");
-        let could_move_on =
-            matches!(no_answer, NoAnswer::PeerGone { .. } | NoAnswer::Returned { .. })
-                && !no_answer.may_have_run()
-                && !candidates.iter().all(was_removed);
-        assert!(!could_move_on, "{id:?} does not move on to {candidates:?}: {no_answer}");
-    }
-
-    fn fail(&mut self, question: &Question, no_answer: NoAnswer, audit: &mut Audit) {
-        audit.questions.fail(question.id, no_answer.clone());
-        if question.until == NEVER {
-            self.app.asking.unanswered.insert(question.peer, no_answer);
-        }
-    }
-
-    /// Checks the results that the threads passed to the askers, and that none is missing. Call
-    /// this after each turn.
-    pub(super) fn check_answers(&mut self, world: &mut Context<'_>) {
+    /// Checks what the calls have done, and that none waits without a reason. Call this after each
+    /// turn.
+    pub(super) fn check_calls(&mut self, world: &mut Context<'_>) {
         let mut withheld = Vec::new();
-        for passed in self.shared.questions.take_passed() {
+        let log = self.shared.questions.lock().take_passed();
+        for passed in log {
             match passed {
+                Passed::Asked(question) => self.note_attempt(&question, world.audit),
+                Passed::Repeated(msg) => self.note_repeat(QuestionId::in_msg(&msg), world.audit),
                 Passed::Answer(answer) => self.note_answer(&answer, world.audit),
                 Passed::Returned { peer, question, reason } => {
                     self.note_return(peer, &question, reason, world);
@@ -278,31 +198,172 @@ impl Process {
                 withheld.push(envelope);
             }
         }
-        for question in std::mem::take(&mut self.app.asking.open) {
-            if question.is_unsent() {
-                self.keep(question, world.audit);
-            } else if let Some(repeated) = self.step(question, world) {
-                self.keep(repeated, world.audit);
-            }
-        }
+        self.take_results(world);
         for envelope in withheld {
             self.note_withheld(&envelope, world);
         }
-        let open = self.app.asking.open.iter().filter(|question| question.is_open()).count();
-        assert_eq!(self.shared.questions.open_count(), open, "{}: open questions", self.id);
+        for question in &self.app.asking.open {
+            self.check_has_reason_to_wait(question, world.audit);
+        }
+        let open = self.shared.questions.lock().open_calls().len();
+        assert_eq!(open, self.app.asking.open.len(), "{}: open calls", self.id);
+        let could_ask = self.peers().filter(|peer| self.can_ask(*peer, world.audit)).collect();
+        self.app.asking.could_ask = could_ask;
     }
 
-    /// Keeps a call that waits. Checks that its question is open only if an answer can arrive.
-    fn keep(&mut self, question: Question, audit: &Audit) {
-        let Question { id, peer, .. } = question;
-        if let Some(attempt) = question.attempt.as_ref().filter(|_| question.is_open()) {
-            let receiver = process_id(attempt.receiver);
-            let is_hopeless =
-                self.is_gone(peer, attempt) && !self.awaits_last_ack(peer, receiver, audit);
-            let has_ended = !self.is_inbox_open();
-            assert!(!is_hopeless && !has_ended && !attempt.returned, "{id:?} is still open");
+    fn take_results(&mut self, world: &mut Context<'_>) {
+        let open = &self.app.asking.open;
+        let results: Vec<_> = open.iter().flat_map(|it| it.results.try_iter()).collect();
+        for (id, result) in results {
+            let position = self.app.asking.open.iter().position(|question| question.id == id);
+            let question = self.app.asking.open.remove(position.expect("one result for each call"));
+            self.conclude(&question, result, world);
         }
-        self.app.asking.open.push(question);
+    }
+
+    fn conclude(&mut self, question: &Question, result: CallResult, world: &mut Context<'_>) {
+        match result {
+            Ok(answer) => world.audit.questions.complete(question.id, &answer),
+            Err(no_answer) => {
+                self.check_failure(question, &no_answer, world);
+                world.audit.questions.fail(question.id, no_answer.clone());
+                if question.until == NEVER {
+                    self.app.asking.unanswered.insert(question.peer, no_answer);
+                }
+            }
+        }
+    }
+
+    /// Records and checks the process that a call has chosen.
+    fn note_attempt(&mut self, envelope: &Envelope, audit: &mut Audit) {
+        let id = QuestionId::of(envelope);
+        let Recipient::Peer(peer) = envelope.to else { panic!("{id:?} is a broadcast") };
+        let receiver = envelope.bound_to;
+        let open = &self.app.asking.open;
+        let Some(question) = open.iter().find(|question| question.id == id) else { return };
+        // A preferred peer may have come up later in the same turn.
+        let mut preferred = question.candidates.iter().take_while(|pid| **pid != peer);
+        let passed_over = preferred.find(|pid| {
+            self.app.asking.could_ask.contains(pid) && self.must_ask(question, **pid, audit)
+        });
+        assert_eq!(passed_over, None, "{id:?} does not ask a peer that is up");
+
+        let until = question.until;
+        let deadline = deadline::QuestionId::of(envelope).deadline;
+        let expires = deadline.has_passed(self.own_time(until) + Duration::from_millis(1));
+        assert!(expires || until == NEVER, "{id:?} has a later deadline than its call");
+        audit.questions.address(id, peer, process_id(receiver));
+        let attempt = Attempt {
+            receiver,
+            msg_id: envelope.msg_id,
+            departures: self.peer_states.departures(peer),
+            is_sent: false,
+            returned: false,
+            declined: false,
+        };
+        let question = self.app.asking.question(id).unwrap();
+        question.peer = peer;
+        assert!(question.attempt.replace(attempt).is_none(), "{id:?} has two questions open");
+    }
+
+    fn note_repeat(&mut self, id: QuestionId, audit: &mut Audit) {
+        audit.questions.repeat(id);
+        let question = self.app.asking.question(id).expect("the call is open");
+        let attempt = question.attempt.take().expect("the call has a question");
+        let peer = question.peer;
+        let has_left = self.peer_states.has_left(peer) || self.link(peer).was_removed;
+        if attempt.returned || attempt.declined || has_left {
+            let question = self.app.asking.question(id).unwrap();
+            question.skipped.insert(peer, process_id(attempt.receiver));
+        }
+    }
+
+    /// Whether a call has no reason to pass over this peer.
+    fn must_ask(&self, question: &Question, peer: Pid, audit: &Audit) -> bool {
+        self.can_ask(peer, audit)
+            && question.skipped.get(&peer) != Some(&self.peer_states.reported_process(peer))
+    }
+
+    fn can_ask(&self, peer: Pid, audit: &Audit) -> bool {
+        self.peer_states.is_reported_up(peer)
+            && self.peer_states.is_acquainted(peer)
+            && !audit.endings.stopping.contains(&self.peer_states.reported_process(peer))
+            && !audit.endings.draining.contains_key(&self.peer_states.reported_process(peer))
+    }
+
+    /// Whether the process that was asked has gone, in the turn of the attempt or since.
+    fn is_gone(&self, peer: Pid, attempt: &Attempt) -> bool {
+        self.peer_states.departures(peer) > attempt.departures
+            || !self.peer_states.is_reported_up(peer)
+            || self.peer_states.reported_process(peer) != process_id(attempt.receiver)
+    }
+
+    /// Checks that a call has a reason to fail. The audit checks a claim that it has not run.
+    fn check_failure(&self, question: &Question, no_answer: &NoAnswer, world: &Context<'_>) {
+        let Question { id, peer, until, ref candidates, .. } = *question;
+        let was_removed = |pid: &Pid| self.link(*pid).was_removed;
+        let cannot_take_it = |pid: &Pid| {
+            question.skipped.contains_key(pid) || world.audit.endings.may_finish_a_drain(*pid)
+        };
+        let has_cause = match (no_answer, &question.attempt) {
+            (NoAnswer::TimedOut { pid, .. }, None) => {
+                candidates.contains(pid) && world.now >= until
+            }
+            (NoAnswer::TimedOut { pid, .. }, Some(_)) => *pid == peer && world.now >= until,
+            (NoAnswer::NoSuchPeer { .. } | NoAnswer::NobodyToAsk, None) => {
+                candidates.iter().all(was_removed)
+            }
+            (NoAnswer::PeerGone { pid, .. }, None) if self.has_lingered_in_drain(world.now) => {
+                candidates.contains(pid)
+            }
+            (NoAnswer::PeerGone { pid, .. } | NoAnswer::Returned { pid, .. }, None) => {
+                cannot_take_it(pid)
+                    && candidates.iter().all(|it| cannot_take_it(it) || was_removed(it))
+            }
+            (NoAnswer::PeerGone { pid, .. }, Some(attempt)) => {
+                *pid == peer && (attempt.returned || self.is_gone(peer, attempt))
+            }
+            (NoAnswer::Returned { pid, .. }, Some(attempt)) => *pid == peer && attempt.returned,
+            (NoAnswer::Refused { pid, .. }, Some(_)) => *pid == peer,
+            (NoAnswer::Ended { .. }, _) => self.makes_no_calls(),
+            _ => false,
+        };
+        assert!(has_cause, "{id:?} fails without a reason: {no_answer}");
+        assert!(question.is_sent() || !no_answer.may_have_run(), "{id:?} has not run: {no_answer}");
+        let could_move_on =
+            matches!(no_answer, NoAnswer::PeerGone { .. } | NoAnswer::Returned { .. })
+                && question.attempt.is_some()
+                && !no_answer.may_have_run()
+                && question.bytes <= self.limits.max_message as usize;
+        assert!(!could_move_on, "{id:?} does not move on to {candidates:?}: {no_answer}");
+    }
+
+    fn has_lingered_in_drain(&self, now: Time) -> bool {
+        self.app.drain.is_some_and(|drain| now >= drain.called_at + drain.timeout / 4)
+    }
+
+    fn makes_no_calls(&self) -> bool {
+        let has_ended = self.output.logic.as_ref().is_none_or(|output| output.ending().is_some());
+        has_ended || !self.is_inbox_open()
+    }
+
+    /// Checks that an open call can still get an answer, and that it will time out in time.
+    fn check_has_reason_to_wait(&self, question: &Question, audit: &Audit) {
+        let Question { id, peer, until, .. } = *question;
+        assert!(!self.makes_no_calls(), "{id:?} is still open");
+        if let (Some(output), Some(wait)) = (&self.output.logic, self.output.wait) {
+            let wakes_in_time = output.is_ready(wait) || wait.until <= self.own_time(until);
+            assert!(wakes_in_time, "{id:?} outlasts its timeout");
+        }
+        let Some(attempt) = &question.attempt else {
+            let up = question.candidates.iter().find(|peer| self.must_ask(question, **peer, audit));
+            assert_eq!(up, None, "{id:?} does not ask a peer that is up");
+            return;
+        };
+        let receiver = process_id(attempt.receiver);
+        let is_hopeless =
+            self.is_gone(peer, attempt) && !self.awaits_last_ack(peer, receiver, audit);
+        assert!(!is_hopeless && !attempt.returned && !attempt.declined, "{id:?} is still open");
     }
 
     /// Whether a process that closes its inbox has said goodbye, but the output thread may still
@@ -323,10 +384,11 @@ impl Process {
     }
 
     /// Checks that nobody waits for an envelope that was dropped as it left its outbox.
-    fn note_withheld(&self, envelope: &Envelope, world: &mut Context<'_>) {
+    fn note_withheld(&mut self, envelope: &Envelope, world: &mut Context<'_>) {
         let id = QuestionId::of(envelope);
         if envelope.is_question() {
-            let is_live = self.app.asking.open.iter().any(|open| open.is_attempted_with(envelope));
+            let number = deadline::QuestionId::of(envelope).number;
+            let is_live = self.app.asking.attempt(id, number).is_some();
             assert!(!is_live, "{id:?} was dropped, but its asker still waits");
         } else {
             world.audit.questions.check_has_expired(id, world.now);
@@ -341,6 +403,13 @@ impl Process {
         self.peer_states.check_writer(answer.from, record.writer);
         self.app.asking.answers += 1;
         audit.link(record.writer, self.pid).deliver(record, self.id);
+        let id = QuestionId::of(answer);
+        if let (number, Meaning::Declined) = Meaning::of(answer) {
+            if let Some(attempt) = self.app.asking.attempt(id, number) {
+                attempt.declined = true;
+                audit.questions.accept_decline(id, record.writer);
+            }
+        }
     }
 
     /// Records that a question was undeliverable.
@@ -351,8 +420,8 @@ impl Process {
         reason: ReturnReason,
         world: &mut Context<'_>,
     ) {
-        let mut attempts = self.app.asking.open.iter_mut().flat_map(|open| &mut open.attempt);
-        if let Some(attempt) = attempts.find(|attempt| attempt.msg_id == question.msg_id) {
+        let number = deadline::QuestionId::of(question).number;
+        if let Some(attempt) = self.app.asking.attempt(QuestionId::of(question), number) {
             attempt.returned = true;
         }
         self.note_returned(peer, Record::of(question), question.msg.len(), reason, world);

@@ -5,7 +5,7 @@ use thiserror::Error;
 use crate::diagnosis::{Diagnosis, because};
 use crate::event::ReturnReason;
 use crate::id::Pid;
-use crate::threads::questions::{Cause, Failure};
+use crate::text::escape_control;
 
 /// Why a question got no answer. [`may_have_run`](Self::may_have_run) says whether a retry is safe.
 #[derive(Clone, Error, PartialEq, Eq, Hash)]
@@ -28,13 +28,13 @@ pub enum NoAnswer {
     /// The list that was passed to [`ask_any`](crate::Asker::ask_any) has no peer of this server.
     #[error("there is nobody to ask, because the list has no peer of this server")]
     NobodyToAsk,
-    /// The peer has [refused](crate::Asker::refuse) the question.
-    #[error("peer {pid} has refused the question: {}", reason.escape_debug())]
+    /// The peer has [refused](crate::Asker::refuse) the question. It may have acted on it first.
+    #[error("peer {pid} has refused the question: {}", escape_control(reason))]
     #[non_exhaustive]
     Refused {
         /// The pid that was asked.
         pid: Pid,
-        /// The text that the peer has given.
+        /// The text that the peer has given, cut to 1 KiB.
         reason: String,
     },
     /// No answer arrived in time. A later answer is dropped.
@@ -44,6 +44,7 @@ pub enum NoAnswer {
     /// - It is slow.
     /// - It does not read its inbox.
     /// - It forgets to answer.
+    /// - It drains or has [declined](crate::Asker::decline) the question, and does not restart.
     /// - It replies with [`Envelope::to`](crate::Envelope::to), which creates an ordinary message. Use
     ///   [`Asker::answer`](crate::Asker::answer) or [`Envelope::reply`](crate::Envelope::reply) instead.
     /// - It forwards the question. A forwarded question becomes an ordinary message, so the next
@@ -58,14 +59,16 @@ pub enum NoAnswer {
         /// See [`NoAnswer::may_have_run`].
         may_have_run: bool,
     },
-    /// The peer is down, has left, was restarted, or was removed from the configuration.
+    /// The peer is down, does not hear this server, has left, was restarted, or was removed from the
+    /// configuration. Or this server [drains](crate::Server::drain), and has no more time to wait
+    /// for a peer that is away or drains too.
     #[error("peer {pid} became unavailable during the call{}", because(.diagnosis.as_ref()))]
     #[non_exhaustive]
     PeerGone {
         /// The pid that was asked.
         pid: Pid,
         /// Why this server cannot talk to the peer. This is `None` if there is no fault to explain:
-        /// the peer was removed from the configuration, or has restarted and is up again.
+        /// the peer drains, was removed from the configuration, or has restarted and is up again.
         diagnosis: Option<Diagnosis>,
         /// See [`NoAnswer::may_have_run`].
         may_have_run: bool,
@@ -81,49 +84,34 @@ pub enum NoAnswer {
         /// See [`NoAnswer::may_have_run`].
         may_have_run: bool,
     },
-    /// This server has shut down, or its inbox was dropped or has ended. A server can receive
-    /// answers only while its inbox is open.
-    #[error(
-        "this server no longer receives answers, because it has shut down, or because its \
-         inbox was dropped, for example with the `Mailbox`"
-    )]
+    /// This server makes no more calls, because it has shut down, its [drain](crate::Server::drain)
+    /// has timed out, or you have dropped its inbox or all its outboxes.
+    ///
+    /// A drain alone does not cause this. A draining server still receives answers, even after its
+    /// inbox has ended.
+    #[error("this server can make no more calls, because {reason}")]
     #[non_exhaustive]
     Ended {
+        /// The cause, in words that may change in any version.
+        reason: &'static str,
         /// See [`NoAnswer::may_have_run`].
         may_have_run: bool,
     },
 }
 
-impl From<Failure> for NoAnswer {
-    /// Leaves out the diagnosis, which `Asker::ask_any` adds.
-    fn from(Failure { peer: pid, cause, may_have_run }: Failure) -> Self {
-        match cause {
-            Cause::TimedOut => Self::TimedOut { pid, diagnosis: None, may_have_run },
-            Cause::PeerGone => Self::PeerGone { pid, diagnosis: None, may_have_run },
-            Cause::Returned(reason) => Self::Returned { pid, reason, may_have_run },
-            Cause::Ended => Self::Ended { may_have_run },
-        }
-    }
-}
-
 impl NoAnswer {
-    pub(crate) const ENDED_UNSENT: Self = Self::Ended { may_have_run: false };
-
-    /// Returns the error for a call none of whose `peers` is in the configuration.
-    pub(crate) fn none_listed(peers: &[Pid]) -> Self {
+    /// Returns the error for a call none of whose `peers` is a peer of the server `own`.
+    pub(crate) fn none_listed(own: Pid, peers: &[Pid]) -> Self {
         match *peers {
+            [pid] if pid == own => Self::AskedSelf { pid },
             [pid] => Self::NoSuchPeer { pid },
             _ => Self::NobodyToAsk,
         }
     }
 
-    pub(crate) fn timed_out_unsent(pid: Pid) -> Self {
-        Self::TimedOut { pid, diagnosis: None, may_have_run: false }
-    }
-
     /// Returns whether the peer may have received the question, or may still receive it.
     ///
-    /// `false` proves that *this attempt* has entered no inbox, and never will, so you can ask
+    /// `false` proves that *this attempt* has not run, and never will, so you can ask
     /// again. It says nothing about your earlier attempts: if one of them gave `true`, the question
     /// may have run, whatever the last error says.
     ///
@@ -150,7 +138,7 @@ impl NoAnswer {
             Self::TimedOut { may_have_run, .. }
             | Self::Returned { may_have_run, .. }
             | Self::PeerGone { may_have_run, .. }
-            | Self::Ended { may_have_run } => may_have_run,
+            | Self::Ended { may_have_run, .. } => may_have_run,
         }
     }
 }
@@ -162,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_timeout_without_a_diagnosis_names_the_peer() {
-        let error = NoAnswer::timed_out_unsent(PEER);
+        let error = NoAnswer::TimedOut { pid: PEER, diagnosis: None, may_have_run: false };
         assert_eq!(error.to_string(), "there was no answer from peer 2 in time");
     }
 }

@@ -1,0 +1,214 @@
+//! Calls that do not block: any number of them can be open on one thread.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use crossbeam_channel::{Receiver, Sender, unbounded};
+use serde::Serialize;
+
+use super::{Asker, with_diagnosis};
+use crate::id::Pid;
+use crate::message::{Envelope, to_json};
+use crate::no_answer::NoAnswer;
+use crate::threads::questions::{Questions, SetId};
+use crate::wait;
+
+type KeyedResult<K> = (K, Result<Envelope, NoAnswer>);
+
+impl Asker {
+    /// Returns a [`Caller`], which starts calls without waiting for them, and the channel of their
+    /// [`Results`]. Each result comes with the key of its call, which can have any type.
+    ///
+    /// This function asks all replicas at once, and returns as soon as a majority has answered:
+    ///
+    /// ```
+    /// use std::thread;
+    /// use std::time::Duration;
+    /// use raft_cluster::{Asker, Config, Envelope, Pid, Server};
+    ///
+    /// fn ask_quorum(asker: &Asker, replicas: &[Pid], msg: &'static str) -> Option<Vec<Envelope>> {
+    ///     let (caller, results) = asker.calls();
+    ///     for &replica in replicas {
+    ///         caller.start(replica, &[replica], msg, Duration::from_secs(30));
+    ///     }
+    ///     drop(caller); // so that the loop ends with the last call
+    ///
+    ///     let mut answers = Vec::new();
+    ///     for (replica, result) in results {
+    ///         match result {
+    ///             Ok(answer) => answers.push(answer),
+    ///             Err(error) => eprintln!("replica {replica} does not count: {error}"),
+    ///         }
+    ///         if answers.len() > replicas.len() / 2 {
+    ///             return Some(answers); // abandons the other calls
+    ///         }
+    ///     }
+    ///     None
+    /// }
+    ///
+    /// // Of the three replicas, only servers 3 and 4 run.
+    /// let config = Config::local(4);
+    /// let replicas = [Pid::new(2), Pid::new(3), Pid::new(4)];
+    /// for &pid in &replicas[1..] {
+    ///     let (mailbox, server) = Server::start(&config, pid)?;
+    ///     thread::spawn(move || {
+    ///         for question in &mailbox.inbox {
+    ///             server.asker().answer(&question, "yes").expect("the answer is small");
+    ///         }
+    ///     });
+    /// }
+    ///
+    /// let (_mailbox, client) = Server::start(&config, Pid::new(1))?;
+    /// let votes = ask_quorum(&client.asker(), &replicas, "may I lead?").ok_or("no quorum")?;
+    /// assert_eq!(votes.len(), 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias = "quorum", alias = "pipeline")]
+    pub fn calls<K: Send + 'static>(&self) -> (Caller<K>, Results<K>) {
+        let set = self.questions.lock().open_set();
+        // The application bounds this channel, because each call that it starts has one result.
+        let (results, receiver) = unbounded();
+        let caller = Caller(Arc::new(Set { id: set, asker: self.clone(), results }));
+        let interest = Interest { set, questions: Arc::clone(&self.questions) };
+        (caller, Results { receiver, _interest: Arc::new(interest) })
+    }
+}
+
+/// Starts calls without waiting for them, from any number of threads. [`Asker::calls`] returns one.
+///
+/// Like an asker, a caller counts as an outbox, and so does each of its calls until it ends.
+pub struct Caller<K>(Arc<Set<K>>);
+
+/// What a caller shares with its clones and its open calls. The channel ends with the last of them.
+struct Set<K> {
+    id: SetId,
+    asker: Asker,
+    results: Sender<KeyedResult<K>>,
+}
+
+impl<K: Send + 'static> Caller<K> {
+    /// Starts a call that works like [`Asker::ask_any`]. This never blocks. The call's one result
+    /// arrives in the [`Results`], together with `key`.
+    ///
+    /// The callers of a server have at most 256 questions under way to each peer, so that the peer
+    /// has space for their answers. Further questions wait in the order of their calls, and their
+    /// timeouts run meanwhile. A call keeps its message until it ends, and its answer until you take
+    /// the result. To limit that memory, start the next call when you take a result.
+    pub fn start(&self, key: K, peers: &[Pid], msg: impl Into<Bytes>, timeout: Duration) {
+        let set = Arc::clone(&self.0);
+        let on_result = move |result| {
+            // This fails only if the calls are being abandoned.
+            let _ = set.results.send((key, with_diagnosis(result, &set.asker.monitor)));
+        };
+        self.0.asker.questions.start(Some(self.0.id), peers, msg.into(), timeout, on_result);
+    }
+
+    /// Works like [`start`](Self::start), but sends the question as JSON.
+    /// [`Envelope::parse_json`] reads an answer.
+    ///
+    /// # Errors
+    ///
+    /// If JSON cannot represent the question. No call is started then, so `key` gets no result.
+    pub fn start_json(
+        &self,
+        key: K,
+        peers: &[Pid],
+        question: &(impl Serialize + ?Sized),
+        timeout: Duration,
+    ) -> Result<(), serde_json::Error> {
+        self.start(key, peers, to_json(question)?, timeout);
+        Ok(())
+    }
+}
+
+impl<K> Clone for Caller<K> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<K> fmt::Debug for Caller<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Caller").finish_non_exhaustive()
+    }
+}
+
+/// The keys and results of a [`Caller`]'s calls, in the order in which the calls end.
+///
+/// This dereferences to a [`Receiver`], so it has the same methods, and fits into `select!`. The
+/// channel ends once the caller and its clones are dropped, and all their calls have ended.
+///
+/// Dropping this value and its clones abandons the calls. A question that has not left this server
+/// is then never sent, and `start` does nothing. A question that has left may still run.
+#[must_use = "dropping the results abandons the calls"]
+pub struct Results<K> {
+    receiver: Receiver<KeyedResult<K>>,
+    _interest: Arc<Interest>,
+}
+
+/// Abandons a set of calls when it is dropped. A `Sender` could learn that its `Receiver` is gone
+/// only by sending a result, and by then the waiting questions might have left.
+struct Interest {
+    set: SetId,
+    questions: Arc<Questions>,
+}
+
+impl Drop for Interest {
+    fn drop(&mut self) {
+        self.questions.lock().abandon(self.set);
+    }
+}
+
+impl<K> Deref for Results<K> {
+    type Target = Receiver<KeyedResult<K>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.receiver
+    }
+}
+
+impl<K> Clone for Results<K> {
+    fn clone(&self) -> Self {
+        Self { receiver: self.receiver.clone(), _interest: Arc::clone(&self._interest) }
+    }
+}
+
+impl<K> fmt::Debug for Results<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Results").finish_non_exhaustive()
+    }
+}
+
+impl<K> IntoIterator for Results<K> {
+    type Item = KeyedResult<K>;
+    type IntoIter = ResultsIter<K>;
+
+    fn into_iter(self) -> ResultsIter<K> {
+        ResultsIter(self)
+    }
+}
+
+impl<K> IntoIterator for &Results<K> {
+    type Item = KeyedResult<K>;
+    type IntoIter = ResultsIter<K>;
+
+    fn into_iter(self) -> ResultsIter<K> {
+        ResultsIter(self.clone())
+    }
+}
+
+/// The iterator over [`Results`]. It blocks until the next call ends.
+#[derive(Debug)]
+pub struct ResultsIter<K>(Results<K>);
+
+impl<K> Iterator for ResultsIter<K> {
+    type Item = KeyedResult<K>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        // An error means that the channel has ended.
+        wait::recv(&self.0).ok()
+    }
+}

@@ -1,0 +1,129 @@
+//! What the table of calls knows about one peer: which process reads questions, and the questions
+//! that are open.
+
+use std::collections::BTreeMap;
+
+use crossbeam_channel::Sender;
+
+use super::call::{CallId, SetId};
+use crate::id::Incarnation;
+use crate::message::Envelope;
+
+/// How many questions of sets may be under way to one peer. The peer always has space for this many
+/// answers, however large they are. Calls of `ask` do not count, because threads limit their number.
+pub(super) const MAX_UNDER_WAY: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Peer {
+    /// The peer's current process, or `None` if the peer is not up.
+    pub(super) incarnation: Option<Incarnation>,
+    /// The process that is known to hear this one. Any other may stop without sending this server a
+    /// last acknowledgement, so questions to it could not be repeated.
+    pub(super) acquainted: Option<Incarnation>,
+    /// The last process that has stopped reading. It may still be up, to send its last answers.
+    pub(super) stopped: Option<Incarnation>,
+    /// The last process that has closed its inbox without stopping. No successor is expected, so
+    /// questions do not wait for one, but are returned.
+    pub(super) closed: Option<Incarnation>,
+    pub(super) open: OpenQuestions,
+}
+
+impl Peer {
+    /// Returns the process that gets new questions, or `None` if they have to wait.
+    pub(super) fn reader(&self) -> Option<Incarnation> {
+        let reads = self.incarnation == self.acquainted && self.incarnation != self.stopped;
+        if reads { self.incarnation } else { None }
+    }
+
+    /// Returns whether a process other than this one is up.
+    pub(super) fn has_replaced(&self, process: Incarnation) -> bool {
+        self.incarnation.is_some_and(|current| current != process)
+    }
+}
+
+/// The open questions to one peer. A question is *under way* once it has been put into the outbox,
+/// and *held* before that.
+#[derive(Default)]
+pub(super) struct OpenQuestions {
+    by_number: BTreeMap<u32, CallId>,
+    held: BTreeMap<Turn, Option<SetId>>,
+    /// How many questions of sets are under way.
+    under_way: usize,
+    /// `None` until the first question.
+    outbox: Option<Sender<Envelope>>,
+}
+
+/// The order of the held questions. Those of `ask` go first, because the limit does not hold them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Turn {
+    is_limited: bool,
+    serial: u64,
+}
+
+impl Turn {
+    fn of(call: CallId) -> Self {
+        Self { is_limited: call.set.is_some(), serial: call.serial }
+    }
+}
+
+impl OpenQuestions {
+    pub(super) fn call(&self, number: u32) -> Option<CallId> {
+        self.by_number.get(&number).copied()
+    }
+
+    /// Returns the calls of all open questions, oldest first.
+    pub(super) fn calls(&self) -> Vec<CallId> {
+        let mut calls: Vec<_> = self.by_number.values().copied().collect();
+        calls.sort_unstable_by_key(|call| call.serial);
+        calls
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_number.is_empty()
+    }
+
+    pub(super) fn open_outbox(&mut self, open: impl FnOnce() -> Sender<Envelope>) {
+        self.outbox.get_or_insert_with(open);
+    }
+
+    /// Opens a question. Returns whether to [`send`](Self::send) it now, and otherwise holds it.
+    pub(super) fn insert(&mut self, number: u32, call: CallId) -> bool {
+        self.by_number.insert(number, call);
+        let turn = Turn::of(call);
+        let is_first = self.held.first_key_value().is_none_or(|(first, _)| turn < *first);
+        let may_send = is_first && self.has_space(turn);
+        if !may_send {
+            self.held.insert(turn, call.set);
+        }
+        may_send
+    }
+
+    pub(super) fn remove(&mut self, number: u32) {
+        let Some(call) = self.by_number.remove(&number) else { return };
+        let was_held = self.held.remove(&Turn::of(call)).is_some();
+        if !was_held && call.set.is_some() {
+            self.under_way -= 1;
+        }
+    }
+
+    /// Returns the next held question, if there is space to [`send`](Self::send) it now.
+    pub(super) fn poll_held(&mut self) -> Option<CallId> {
+        let (&turn, &set) =
+            self.held.first_key_value().filter(|(turn, _)| self.has_space(**turn))?;
+        self.held.pop_first();
+        Some(CallId { set, serial: turn.serial })
+    }
+
+    fn has_space(&self, turn: Turn) -> bool {
+        let is_full = self.outbox.as_ref().is_none_or(Sender::is_full);
+        !is_full && (!turn.is_limited || self.under_way < MAX_UNDER_WAY)
+    }
+
+    pub(super) fn send(&mut self, call: CallId, question: Envelope) {
+        self.under_way += usize::from(call.set.is_some());
+        if let Some(outbox) = &self.outbox {
+            // This fails only if the server is ending or has failed, which is about to end all calls.
+            let _ = outbox.try_send(question);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! How a server says no to a question.
+//!
+//! It sends an answer with one bit of the question's number flipped. A build that knows no refusals
+//! has no such question open, and drops the envelope like a late answer. The message is the reason
+//! for a refusal, or for a declined question one byte that no text contains.
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+
+use super::deadline::QuestionId;
+use crate::message::Envelope;
+
+/// The flipped bit. No question of this build has it set.
+pub(crate) const FLAG: u32 = 1 << 31;
+
+/// The longest reason, in bytes.
+const MAX_REASON: usize = 1024;
+
+/// The message that declines a question. It is not valid UTF-8.
+pub(crate) const DECLINED: Bytes = Bytes::from_static(&[0xff]);
+
+/// What an answer says about its question.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Meaning {
+    Answered,
+    Refused { reason: String },
+    Declined,
+}
+
+impl Meaning {
+    /// Returns the number of the question that the envelope answers, and what it says.
+    pub(crate) fn of(answer: &Envelope) -> (u32, Self) {
+        let number = QuestionId::of(answer).number;
+        let meaning = if number & FLAG == 0 {
+            Self::Answered
+        } else if answer.msg.starts_with(&DECLINED) {
+            Self::Declined
+        } else {
+            let reason = &answer.msg[..answer.msg.len().min(MAX_REASON)];
+            Self::Refused { reason: String::from_utf8_lossy(reason).into_owned() }
+        };
+        (number & !FLAG, meaning)
+    }
+}
+
+/// Returns the envelope that says no to a question. `msg` is [`DECLINED`], or from [`reason`].
+pub(crate) fn reply(question: &Envelope, msg: Bytes) -> Envelope {
+    let mut reply = question.reply(msg);
+    reply.msg_id ^= i64::from(FLAG);
+    reply
+}
+
+/// Returns the message of a refusal. It has as many whole characters of the text as fit into
+/// [`MAX_REASON`], and into `max_message` bytes.
+pub(crate) fn reason(text: impl Display, max_message: u32) -> Bytes {
+    let text = text.to_string();
+    let limit = MAX_REASON.min(max_message as usize);
+    let end = (0..=limit.min(text.len())).rfind(|end| text.is_char_boundary(*end));
+    Bytes::copy_from_slice(&text.as_bytes()[..end.unwrap_or_default()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_reason_is_cut_between_two_characters() {
+        assert_eq!(reason("€".repeat(1_000), u32::MAX), "€".repeat(341));
+        assert_eq!(reason("no €", 4), "no ");
+        assert_eq!(reason("no €", 6), "no €");
+    }
+}

@@ -1,0 +1,264 @@
+//! The table of calls by itself. Each test plays the input and output threads.
+
+use crossbeam_channel::{Receiver, bounded, unbounded};
+
+use super::peer::MAX_UNDER_WAY;
+use super::*;
+use crate::event::ReturnReason;
+use crate::id::Incarnation;
+use crate::no_answer::NoAnswer;
+use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
+use crate::threads::request::Request;
+
+const OTHER: Pid = Pid::new(3);
+const FIRST: Incarnation = Incarnation::of(process(1));
+const SECOND: Incarnation = Incarnation::of(process(2));
+const TIMEOUT: Duration = Duration::from_secs(1);
+const GONE_UNRUN: NoAnswer = NoAnswer::PeerGone { pid: PEER, diagnosis: None, may_have_run: false };
+
+/// A table whose peers share one outbox for two questions. The first process of `PEER` is up.
+struct Bench {
+    questions: Arc<Questions>,
+    clock: VirtualClock,
+    outbox: Receiver<Envelope>,
+    requests: Receiver<Request>,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let clock = VirtualClock::new(at(0));
+        let (sender, outbox) = bounded(2);
+        let (wake, requests) = unbounded();
+        let table = Table::new(OWN, &[PEER, OTHER], 1_000, wake, move |_| sender.clone());
+        let questions = Questions::new(table, Arc::new(clock.clone()), Arc::default());
+        let bench = Self { questions, clock, outbox, requests };
+        bench.bring_up(PEER, FIRST);
+        bench
+    }
+
+    fn table(&self) -> LockedTable<'_> {
+        self.questions.lock()
+    }
+
+    fn bring_up(&self, peer: Pid, process: Incarnation) {
+        self.table().set_incarnation(peer, Some(process));
+        self.table().set_acquainted(peer, Some(process));
+    }
+
+    fn start(
+        &self,
+        set: Option<SetId>,
+        peers: &[Pid],
+        msg: String,
+    ) -> (CallId, Receiver<CallResult>) {
+        let (sender, result) = bounded(1);
+        let on_result = move |result| drop(sender.send(result));
+        (self.questions.start(set, peers, msg.into(), TIMEOUT, on_result), result)
+    }
+
+    fn ask(&self, peers: &[Pid]) -> Receiver<CallResult> {
+        self.start(None, peers, "pay 5".into()).1
+    }
+
+    /// Empties the outbox, and returns the questions that may leave.
+    fn send(&self) -> Vec<Envelope> {
+        self.outbox.try_iter().filter(|question| self.questions.release(question)).collect()
+    }
+
+    #[track_caller]
+    fn send_one(&self) -> Envelope {
+        let [question] = self.send().try_into().expect("exactly one question leaves");
+        question
+    }
+
+    fn receive(&self, from: Pid, answer: Envelope) {
+        self.table().answer(Envelope { from, ..answer });
+    }
+
+    fn decline(&self, from: Pid, question: &Envelope) {
+        self.receive(from, refusal::reply(question, refusal::DECLINED));
+    }
+}
+
+#[track_caller]
+fn error(result: &Receiver<CallResult>) -> NoAnswer {
+    result.try_recv().expect("the call has ended").unwrap_err()
+}
+
+/// After a partition, the same process would otherwise get both copies.
+#[test]
+fn only_the_last_copy_of_a_repeated_question_leaves_the_outbox() {
+    let bench = Bench::new();
+    let _result = bench.ask(&[PEER]);
+    bench.table().note_gone(PEER);
+    bench.bring_up(PEER, FIRST);
+    assert_eq!(bench.outbox.len(), 2);
+    bench.send_one();
+}
+
+#[test]
+fn a_question_that_times_out_in_its_outbox_never_runs() {
+    let bench = Bench::new();
+    let (call, result) = bench.start(None, &[PEER], "pay 5".into());
+    bench.table().time_out(call);
+    assert!(!error(&result).may_have_run());
+    assert_eq!(bench.send(), []);
+}
+
+#[test]
+fn a_question_that_is_dropped_from_its_outbox_counts_as_expired_only_after_its_timeout() {
+    for (now, expired) in [(at(1_000), 0), (at(1_001), 1)] {
+        let bench = Bench::new();
+        let _result = bench.ask(&[PEER]);
+        bench.table().note_gone(PEER);
+        bench.clock.set(now);
+        assert_eq!(bench.send(), []);
+        assert_eq!(bench.questions.counters.snapshot(now).expired_questions, expired);
+    }
+}
+
+#[test]
+fn a_call_that_outlasts_all_numbers_keeps_its_own() {
+    let bench = Bench::new();
+    let old_call = bench.ask(&[PEER]);
+    let old_question = bench.send_one();
+    // This is where 2^31 further calls leave the counter.
+    bench.table().next_number = QuestionId::of(&old_question).number;
+    let new_call = bench.ask(&[PEER]);
+
+    bench.receive(PEER, old_question.reply("done"));
+    assert_eq!(old_call.try_recv().unwrap().unwrap().msg, "done");
+    assert!(new_call.is_empty());
+}
+
+/// The peer may have read it just before it removed this server.
+#[test]
+fn a_question_that_returns_from_a_closed_inbox_may_have_run() {
+    let bench = Bench::new();
+    let result = bench.ask(&[PEER]);
+    let question = bench.send_one();
+    bench.table().return_to_asker(PEER, &question, ReturnReason::InboxClosed);
+    assert!(error(&result).may_have_run());
+}
+
+/// The output thread reports the stop, and can lag behind the input thread.
+#[test]
+fn late_news_of_a_stop_leaves_the_questions_to_the_successor_open() {
+    let bench = Bench::new();
+    bench.bring_up(PEER, SECOND);
+    let result = bench.ask(&[PEER]);
+    bench.table().note_stopping(PEER, FIRST, &[]);
+    bench.table().note_stopped(PEER, FIRST);
+    assert!(result.is_empty());
+    assert_eq!(bench.send_one().bound_to, SECOND);
+}
+
+#[test]
+fn a_call_does_not_wait_for_the_restart_of_a_peer_that_has_finished() {
+    let bench = Bench::new();
+    let result = bench.ask(&[PEER]);
+    bench.table().note_left_for_good(PEER, FIRST);
+    assert_eq!(error(&result), GONE_UNRUN);
+}
+
+#[test]
+fn a_call_that_waits_for_another_replica_asks_the_next_process_of_a_skipped_one() {
+    let bench = Bench::new();
+    let _result = bench.ask(&[PEER, OTHER]);
+    bench.table().note_left_for_good(PEER, FIRST);
+    assert_eq!(bench.send(), []);
+    bench.bring_up(PEER, SECOND);
+    assert_eq!(bench.send_one().bound_to, SECOND);
+}
+
+#[test]
+fn a_declined_question_goes_to_each_other_process_but_never_to_the_same() {
+    let bench = Bench::new();
+    bench.bring_up(OTHER, FIRST);
+    let result = bench.ask(&[PEER, OTHER]);
+    for peer in [PEER, OTHER] {
+        let question = bench.send_one();
+        assert_eq!(question.to, peer.into());
+        bench.decline(peer, &question);
+    }
+    assert_eq!(bench.send(), []);
+    assert!(result.is_empty());
+    bench.bring_up(PEER, SECOND);
+    assert_eq!(bench.send_one().bound_to, SECOND);
+}
+
+#[test]
+fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() {
+    for finishes_first in [false, true] {
+        let bench = Bench::new();
+        let result = bench.ask(&[PEER]);
+        let question = bench.send_one();
+        if finishes_first {
+            bench.table().note_closed(PEER, FIRST, &[]);
+        }
+        bench.decline(PEER, &question);
+        bench.table().note_closed(PEER, FIRST, &[]);
+        assert_eq!(error(&result), GONE_UNRUN);
+    }
+}
+
+#[test]
+fn a_refusal_ends_a_call_that_has_other_candidates() {
+    let bench = Bench::new();
+    bench.bring_up(OTHER, FIRST);
+    let result = bench.ask(&[PEER, OTHER]);
+    let refusal = refusal::reply(&bench.send_one(), "x".repeat(2_000).into());
+    bench.receive(PEER, refusal);
+    assert_eq!(error(&result), NoAnswer::Refused { pid: PEER, reason: "x".repeat(1_024) });
+    assert_eq!(bench.send(), []);
+}
+
+#[test]
+fn only_the_questions_of_sets_wait_for_earlier_answers_and_they_keep_their_order() {
+    let bench = Bench::new();
+    let set = bench.table().open_set();
+    for number in 0..MAX_UNDER_WAY + 2 {
+        bench.start(Some(set), &[PEER], number.to_string());
+    }
+    let sent = bench.send();
+    let expected = (0..MAX_UNDER_WAY).map(|number| number.to_string());
+    assert!(sent.iter().map(|question| question.msg.clone()).eq(expected));
+
+    let _result = bench.ask(&[PEER]);
+    assert_eq!(bench.send_one().msg, "pay 5");
+    bench.receive(PEER, sent[7].reply("done"));
+    assert_eq!(bench.send_one().msg, MAX_UNDER_WAY.to_string());
+}
+
+#[test]
+fn an_abandoned_set_sends_nothing_more_and_leaves_the_others_alone() {
+    let bench = Bench::new();
+    let abandoned = bench.table().open_set();
+    let kept = bench.table().open_set();
+    for peer in [PEER, PEER, PEER, OTHER] {
+        bench.start(Some(abandoned), &[peer], "abandoned".into());
+    }
+    bench.start(Some(kept), &[PEER], "kept".into());
+    bench.table().abandon(abandoned);
+    bench.start(Some(abandoned), &[PEER], "too late".into());
+    bench.bring_up(OTHER, FIRST);
+    assert_eq!(bench.send_one().msg, "kept");
+    assert_eq!(bench.table().open_calls().len(), 1);
+}
+
+#[test]
+fn only_a_call_that_times_out_first_wakes_the_output_thread() {
+    let bench = Bench::new();
+    let set = bench.table().open_set();
+    let (_, first) = bench.start(Some(set), &[OTHER], "first".into());
+    assert!(matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls)));
+    assert_eq!(bench.table().handle_timeout(at(0)), at(0) + TIMEOUT);
+
+    bench.clock.set(at(1));
+    let (_, second) = bench.start(Some(set), &[OTHER], "second".into());
+    assert!(bench.requests.is_empty());
+    assert_eq!(bench.table().handle_timeout(at(0) + TIMEOUT), at(0) + TIMEOUT + ms(1));
+    let timed_out = NoAnswer::TimedOut { pid: OTHER, diagnosis: None, may_have_run: false };
+    assert_eq!(error(&first), timed_out);
+    assert!(second.is_empty());
+}
