@@ -137,6 +137,12 @@ pub(crate) trait Inlet: Send {
         None
     }
 
+    /// Closes connections if far more are open than this many peers need. The input thread must call
+    /// this in each loop iteration, before [`receive`](Self::receive).
+    fn limit_connections(&mut self, _peers: usize, _now: Time) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Blocks until a frame or a new connection arrives, the [`Waker`] wakes the thread, or
     /// `timeout` is over. Call it only after [`receive`](Self::receive) and
     /// [`poll_rejection`](Self::poll_rejection) have returned `None`.

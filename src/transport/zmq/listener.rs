@@ -1,7 +1,9 @@
 //! The libzmq socket on which a server listens for its peers.
 
 use std::io;
+use std::mem;
 use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -40,6 +42,12 @@ pub(super) struct Listener {
     monitor: SocketMonitor,
     poller: Poller,
     waker: Arc<Waker>,
+    url: String,
+    /// The listening socket, of which libzmq gets a duplicate. It keeps the address open while
+    /// libzmq is unbound. `None` once the address is released.
+    listening: Option<OwnedFd>,
+    /// Whether libzmq accepts connections.
+    is_bound: bool,
     /// Keeps other servers from using the path of an `ipc://` url. Declared last, so that the path
     /// stays locked until the socket has been closed.
     _lock: Option<PathLock>,
@@ -66,9 +74,20 @@ impl Listener {
         let lock = PathLock::take(endpoint)?;
         // Do not let libzmq open the listening socket. It would delete any file at the path of an
         // `ipc://` url, and the bundled libzmq ignores its keepalive options.
-        let listener = bind::listen(endpoint)?;
-        socket.bind(&endpoint.to_string(), listener.into())?;
-        Ok(Self { _context: context, socket, monitor, poller, waker, _lock: lock })
+        let listening = OwnedFd::from(bind::listen(endpoint)?);
+        let url = endpoint.to_string();
+        socket.bind(&url, listening.try_clone()?)?;
+        Ok(Self {
+            _context: context,
+            socket,
+            monitor,
+            poller,
+            waker,
+            url,
+            listening: Some(listening),
+            is_bound: true,
+            _lock: lock,
+        })
     }
 
     pub(super) fn waker(&self) -> Arc<Waker> {
@@ -104,8 +123,37 @@ impl Listener {
         self.monitor.rearm();
     }
 
+    /// Returns how many connections were open at the last call of `poll_rejection`.
+    pub(super) fn connections(&self) -> usize {
+        self.monitor.connections()
+    }
+
+    /// Begins to close all connections. New ones wait in the kernel's queue until
+    /// [`resume_accepting`](Self::resume_accepting).
+    pub(super) fn close_connections(&mut self) -> io::Result<()> {
+        if mem::take(&mut self.is_bound) {
+            self.socket.unbind()?;
+        }
+        Ok(())
+    }
+
+    /// Lets libzmq accept connections again, if it has stopped. The caller must read the socket
+    /// before it waits again.
+    pub(super) fn resume_accepting(&mut self) -> io::Result<()> {
+        if self.is_bound {
+            return Ok(());
+        }
+        // If no descriptor is free, a later call succeeds, once libzmq has closed the connections.
+        if let Some(Ok(duplicate)) = self.listening.as_ref().map(OwnedFd::try_clone) {
+            self.socket.bind(&self.url, duplicate)?;
+            self.is_bound = true;
+        }
+        Ok(())
+    }
+
     /// Closes all connections, and releases the address.
     fn unbind(&mut self) -> io::Result<()> {
+        self.listening = None;
         self.socket.unbind()?;
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while !self.monitor.poll_closed() {

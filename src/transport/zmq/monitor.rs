@@ -12,8 +12,12 @@ use super::socket::ZmqSocket;
 /// most one listening socket.
 const ENDPOINT: &str = "inproc://monitor";
 
-/// The events to subscribe to: a failed handshake, and the closing of the listening socket.
-const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32 | SocketEvent::CLOSED as i32;
+/// The events to subscribe to: a failed handshake, the closing of the listening socket, and the
+/// beginning and the end of a connection.
+const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32
+    | SocketEvent::CLOSED as i32
+    | SocketEvent::ACCEPTED as i32
+    | SocketEvent::DISCONNECTED as i32;
 
 /// Receives libzmq's events for the listening socket.
 pub(super) struct SocketMonitor {
@@ -23,6 +27,7 @@ pub(super) struct SocketMonitor {
     /// file descriptor of `events` is edge-triggered, and signals new events only after such a
     /// read.
     is_ready: bool,
+    connections: usize,
 }
 
 impl SocketMonitor {
@@ -32,7 +37,7 @@ impl SocketMonitor {
         let events = ZmqSocket::new(context, zmq::PAIR)?;
         events.options().set_rcvhwm(0)?;
         events.connect(ENDPOINT)?;
-        Ok(Self { events, is_ready: true })
+        Ok(Self { events, is_ready: true, connections: 0 })
     }
 
     /// Stops the monitor. The caller must do this before closing the socket. Otherwise libzmq's I/O
@@ -54,6 +59,11 @@ impl SocketMonitor {
     pub(super) fn poll_closed(&mut self) -> bool {
         self.rearm();
         self.skip_to(SocketEvent::CLOSED)
+    }
+
+    /// Returns how many connections are open, according to the events that were consumed.
+    pub(super) fn connections(&self) -> usize {
+        self.connections
     }
 
     pub(super) fn descriptor(&self) -> zmq::Result<RawFd> {
@@ -85,8 +95,15 @@ impl SocketMonitor {
             return None;
         };
         let _endpoint = self.events.receive().ok()?;
-        let kind = u16::from_ne_bytes(*message.first_chunk()?);
-        Some(SocketEvent::from_raw(kind))
+        let kind = SocketEvent::from_raw(u16::from_ne_bytes(*message.first_chunk()?));
+        match kind {
+            SocketEvent::ACCEPTED => self.connections += 1,
+            SocketEvent::DISCONNECTED => self.connections = self.connections.saturating_sub(1),
+            // The connections of an unbound socket end without an event of their own.
+            SocketEvent::CLOSED => self.connections = 0,
+            _ => {}
+        }
+        Some(kind)
     }
 }
 
@@ -106,7 +123,7 @@ mod tests {
             events.bind(ENDPOINT, tempfile::tempfile().unwrap().into()).unwrap();
             let reporter = ZmqSocket::new(&context, zmq::PAIR).unwrap();
             reporter.connect(ENDPOINT).unwrap();
-            let mut monitor = SocketMonitor { events, is_ready: false };
+            let mut monitor = SocketMonitor { events, is_ready: false, connections: 0 };
             let kind = SocketEvent::HANDSHAKE_FAILED_PROTOCOL.to_raw().to_ne_bytes();
             for _ in 0..100 {
                 for _ in 0..100 {

@@ -2,6 +2,7 @@
 
 #[cfg(target_os = "linux")]
 mod signals;
+mod sweeps;
 
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
