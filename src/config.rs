@@ -186,7 +186,8 @@ impl Config {
     /// Otherwise the server's url decides. If the url contains an IP address or a path, the server
     /// listens there. If the url contains a host name, the server listens on all addresses of its
     /// machine. The exception is `localhost`, for which it listens only on `127.0.0.1`. Without
-    /// keys, it [refuses](crate::StartError::PublicAddress) to listen on all if one is public.
+    /// keys, a server that listens on all addresses for this reason refuses connections from
+    /// [public addresses](crate::Rejection::PublicAddress).
     ///
     /// Set `listen` if the address in the url does not belong to the server's own machine, as in a
     /// container or behind NAT. `0.0.0.0` stands for all IPv4 addresses, and `[::]` or `*` for all

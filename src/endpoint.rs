@@ -39,6 +39,22 @@ impl Endpoint {
         }
     }
 
+    /// Returns whether this stands for all addresses only because `listen` is not set. Without
+    /// keys, a server then refuses connections from public addresses.
+    pub(crate) fn is_implicit(&self) -> bool {
+        matches!(self, Self::Tcp { host: Host::All, .. })
+    }
+
+    /// Returns where a server with this endpoint listens, as the field `listen` would name it.
+    pub(crate) fn to_explicit(&self) -> Self {
+        match *self {
+            Self::Tcp { host: Host::All, port } => {
+                SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).into()
+            }
+            _ => self.clone(),
+        }
+    }
+
     pub(crate) fn is_ipv6(&self) -> bool {
         matches!(self, Self::Tcp { host: Host::Ipv6 { .. }, .. })
     }

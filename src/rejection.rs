@@ -62,6 +62,13 @@ pub enum Rejection {
     /// The other side of the connection failed the handshake of TLS or libzmq, or too many other
     /// handshakes were in progress.
     Handshake,
+    /// The connection came from a public address. Which one is unknown, because libzmq does not say.
+    ///
+    /// A server refuses such connections if the cluster has no keys, and it listens on all addresses
+    /// only because its url has a host name. Anyone on the internet could otherwise act as a peer.
+    /// To admit a peer with a public address, give every server a key. If a firewall admits only
+    /// the peers, you can instead set [`listen`](crate::Config::listen) to `*:PORT`.
+    PublicAddress,
     /// Rejections for any reason, counted together. The server reports only a limited number of
     /// combinations of reason and remote address separately, and reports the rest as `Others`.
     Others,
@@ -101,6 +108,7 @@ impl fmt::Display for Rejection {
                 f.write_str("a connection to a peer that does not list the key of this server")
             }
             Self::Handshake => f.write_str("a connection that failed the handshake"),
+            Self::PublicAddress => f.write_str("a connection from a public address"),
             Self::Others => f.write_str("other frames and connections"),
         }
     }

@@ -41,12 +41,17 @@ fn an_unfinished_first_attempt_suggests_a_slow_name_server_only_for_a_host_name(
 }
 
 #[test]
-fn a_failed_handshake_suggests_a_server_on_loopback_behind_a_proxy() {
+fn a_failed_handshake_suggests_a_proxy_and_over_tcp_a_public_address() {
     let text = "the handshake fails, perhaps because only one of the two servers has keys, or \
                 another program listens there, such as a proxy whose server is down or listens \
                 only on loopback";
-    check(TCP, SILENT, Err(Handshake), text);
-    check(TCP, HEARD, Err(Handshake), text);
+    check(UNIX, SILENT, Err(Handshake), text);
+    let text = format!(
+        "{text}. A peer with neither keys nor the field `listen` may also refuse connections from \
+         a public address"
+    );
+    check(TCP, SILENT, Err(Handshake), &text);
+    check(TCP, HEARD, Err(Handshake), &text);
 }
 
 #[test]

@@ -185,6 +185,7 @@ fn rejected(stats: &Stats) -> Vec<Sample> {
         ("other_security", rejections.other_security),
         ("wrong_server_key", rejections.wrong_server_key),
         ("handshake", rejections.handshake),
+        ("public_address", rejections.public_address),
     ];
     let sample = |(reason, count)| (vec![("reason", String::from(reason))], count as f64);
     samples.map(sample).into()

@@ -105,7 +105,7 @@ fn numbers(stats: &Stats) -> Vec<(String, f64)> {
 #[test]
 fn each_number_of_the_statistics_has_one_series() {
     let stats = stats_of_different_numbers();
-    assert_eq!(stats.rejections.total(), (61..=73).sum::<u64>());
+    assert_eq!(stats.rejections.total(), (61..=74).sum::<u64>());
     let mut numbers = numbers(&stats);
     // Prometheus computes these sums from the series of the peers.
     numbers.retain(|(name, _)| name != "messages_sent" && name != "messages_received");
@@ -149,6 +149,7 @@ fn rejections_from(first: u64) -> Rejections {
         other_security: first + 10,
         wrong_server_key: first + 11,
         handshake: first + 12,
+        public_address: first + 13,
     }
 }
 

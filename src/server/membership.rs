@@ -131,7 +131,7 @@ impl Membership {
         let Some(listed) = config.listen_endpoint(pid) else {
             return Err(ReconfigureError::NotListed { pid, listed: config.pids().to_vec() });
         };
-        if before.follows_config && listed != before.endpoint {
+        if before.follows_config && listed.to_explicit() != before.endpoint.to_explicit() {
             let current = before.endpoint.to_string();
             let listed = listed.to_string();
             return Err(ReconfigureError::OtherUrl { pid, current, listed });
@@ -144,6 +144,10 @@ impl Membership {
         let has_keys = before.secret.is_some();
         if config.public_key(pid).is_some() != has_keys || secret.is_some() != has_keys {
             return Err(ReconfigureError::OtherSecurity { has_keys });
+        }
+        let refuses_public = before.endpoint.is_implicit();
+        if before.follows_config && !has_keys && listed.is_implicit() != refuses_public {
+            return Err(ReconfigureError::OtherFilter { pid, refuses_public });
         }
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! The errors of starting a server.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -46,22 +45,6 @@ pub enum StartError {
         advice: &'static str,
         /// The error that the operating system has reported.
         source: io::Error,
-    },
-    /// The cluster has no keys, and the host name in the server's url would make it listen on a
-    /// public address. [Say](crate::Config::listen) where it should listen.
-    #[error(
-        "this server would listen on the public address {}, where anyone could act as a peer, \
-         because its url has a host name and the cluster has no keys; give every server a key, or \
-         add a line to its entry in the configuration: `\"listen\": \"ADDRESS:{port}\"` with a \
-         private address of this machine, or `\"listen\": \"*:{port}\"` if a firewall admits \
-         only the peers",
-        .address.ip(),
-        port = .address.port()
-    )]
-    #[non_exhaustive]
-    PublicAddress {
-        /// A public address of the machine, with the port of the server.
-        address: SocketAddr,
     },
     /// The heartbeat is shorter than 1 ms, or longer than a third of the peer timeout.
     #[error(

@@ -25,6 +25,11 @@ const MAX_INTERVAL: Duration = Duration::from_secs(64);
 /// together as `Rejection::Others`.
 const MAX_RECENT: usize = 16;
 
+const PUBLIC_ADDRESS_ADVICE: &str = "this server has refused a connection from a public address, \
+    because the cluster has no keys. If that was a peer, give every server a key. Or, if a \
+    firewall admits only the peers, add `\"listen\": \"*:PORT\"` with the port of this server to \
+    its entry in the configuration, and restart it";
+
 /// Counts rejected frames and connections, and reports them to the application. The first rejection
 /// with a given reason and address is reported at once. Repetitions are counted and reported in
 /// summaries, at intervals that double each time. The input thread and the output thread each have
@@ -34,6 +39,8 @@ pub(crate) struct RejectionReporter {
     events: EventSink,
     counters: Arc<Counters>,
     recent: Vec<Recent>,
+    /// Whether `PUBLIC_ADDRESS_ADVICE` was given.
+    has_advised: bool,
 }
 
 /// The rejections for one reason, from one address.
@@ -52,10 +59,14 @@ struct Recent {
 
 impl RejectionReporter {
     pub(crate) fn new(events: EventSink, counters: Arc<Counters>) -> Self {
-        Self { events, counters, recent: Vec::new() }
+        Self { events, counters, recent: Vec::new(), has_advised: false }
     }
 
     pub(crate) fn note(&mut self, reason: Rejection, address: Option<IpAddr>) {
+        if reason == Rejection::PublicAddress && !self.has_advised {
+            self.has_advised = true;
+            trace::warn_loudly(PUBLIC_ADDRESS_ADVICE);
+        }
         self.counters.update(|stats| stats.rejections.count(reason));
         if !self.count(reason, address) {
             self.count(Rejection::Others, None);

@@ -5,6 +5,7 @@
 
 mod checksum;
 mod connection;
+mod filter;
 mod identity;
 mod inlet;
 mod listener;

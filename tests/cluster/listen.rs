@@ -5,9 +5,12 @@ use std::fs;
 use std::net::TcpStream;
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 
+use raft_cluster::testing::Network;
 use raft_cluster::{Config, Envelope, ReconfigureError, Server, ServerEntry};
 
-use crate::support::{Cluster, ONE, Proxy, TWO, builder, config, free_url, receive, start};
+use crate::support::{
+    Cluster, ONE, Proxy, TWO, builder, config, free_url, receive, start, start_at_free_port,
+};
 
 #[test]
 fn a_running_server_gets_another_url_if_it_listens_at_the_same_address() {
@@ -31,6 +34,29 @@ fn a_running_server_gets_another_url_if_it_listens_at_the_same_address() {
 
     let refused = server_one.reconfigure(&behind(&after, &free_url())).unwrap_err();
     assert!(matches!(refused, ReconfigureError::OtherUrl { pid: ONE, .. }), "{refused}");
+}
+
+#[test]
+fn a_reload_may_spell_out_all_addresses_unless_that_changes_the_filter() {
+    let with_keys = Cluster::new(1).with_keys();
+    let (port, (_one, server)) = start_at_free_port(&with_keys, ONE, "db-1").unwrap();
+    let named = |port| ServerEntry::new(ONE, format!("db-1:{port}"));
+    let explicit = |port| named(port).listen(format!("*:{port}"));
+    let key = with_keys.secret_key(ONE).public_key();
+    for entry in [explicit(port), named(port)] {
+        assert!(server.reconfigure(&config([entry.public_key(key)])).unwrap().is_empty());
+    }
+
+    let network = Network::new(1);
+    for (old, new, effect) in
+        [(named(1), explicit(1), "admits"), (explicit(1), named(1), "are refused")]
+    {
+        let (_one, server) = network.start(&config([old]), ONE).unwrap();
+        let error = server.reconfigure(&config([new])).unwrap_err();
+        assert!(matches!(error, ReconfigureError::OtherFilter { pid: ONE, .. }), "{error}");
+        let text = error.to_string();
+        assert!(text.contains(effect) && text.contains("restart server 1"), "{text}");
+    }
 }
 
 #[test]

@@ -3,7 +3,6 @@
 #include <arpa/inet.h>
 #include <dlfcn.h>
 #include <errno.h>
-#include <ifaddrs.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -23,7 +22,7 @@
 #define LENGTH(array) (sizeof(array) / sizeof(*array))
 
 // A positive fault is an errno.
-enum { NO_FAULT = 0, SHORT = -1, FLIP = -2, DELAY = -3, BACK = -4, PUBLIC = -5, PRIVATE = -6 };
+enum { NO_FAULT = 0, SHORT = -1, FLIP = -2, DELAY = -3, BACK = -4, PUBLIC = -5 };
 
 static const struct {
     const char *name;
@@ -34,7 +33,7 @@ static const struct {
     {"delay", DELAY},
     {"back", BACK},
     {"public", PUBLIC},
-    {"private", PRIVATE},
+    {"EAFNOSUPPORT", EAFNOSUPPORT},
     {"EINTR", EINTR},
     {"ECONNABORTED", ECONNABORTED},
     {"ECONNREFUSED", ECONNREFUSED},
@@ -172,12 +171,31 @@ int connect(int socket, __CONST_SOCKADDR_ARG address, socklen_t size) {
     return draw_for_tcp("connect", socket) > 0 ? -1 : REAL(connect)(socket, address, size);
 }
 
-int accept(int socket, __SOCKADDR_ARG address, socklen_t *size) {
-    return draw_for_tcp("accept", socket) > 0 ? -1 : REAL(accept)(socket, address, size);
+int socket(int domain, int type, int protocol) {
+    return domain == AF_INET6 && draw("socket") > 0 ? -1 : REAL(socket)(domain, type, protocol);
+}
+
+static void make_public(struct sockaddr *address) {
+    if (address->sa_family == AF_INET6) {
+        inet_pton(AF_INET6, "::ffff:11.0.0.1", &((struct sockaddr_in6 *)address)->sin6_addr);
+    } else {
+        inet_pton(AF_INET, "11.0.0.1", &((struct sockaddr_in *)address)->sin_addr);
+    }
 }
 
 int accept4(int socket, __SOCKADDR_ARG address, socklen_t *size, int flags) {
-    return draw_for_tcp("accept", socket) > 0 ? -1 : REAL(accept4)(socket, address, size, flags);
+    int fault = draw_for_tcp("accept", socket);
+    if (fault > 0) return -1;
+    int accepted = REAL(accept4)(socket, address, size, flags);
+    // The GNU C library declares the address as a union of pointers, and others as a pointer.
+    struct sockaddr *source;
+    memcpy(&source, &address, sizeof source);
+    if (fault == PUBLIC && accepted >= 0 && source) make_public(source);
+    return accepted;
+}
+
+int accept(int socket, __SOCKADDR_ARG address, socklen_t *size) {
+    return accept4(socket, address, size, 0);
 }
 
 ssize_t write(int file, const void *bytes, size_t size) {
@@ -202,17 +220,4 @@ int gettimeofday(struct timeval *time, void *zone) {
     int result = REAL(gettimeofday)(time, zone);
     time->tv_sec -= 3600L * hours;
     return result;
-}
-
-int getifaddrs(struct ifaddrs **list) {
-    int fault = draw("getifaddrs");
-    if (fault > 0 || REAL(getifaddrs)(list) != 0) return -1;
-    if (fault == NO_FAULT) return 0;
-    for (struct ifaddrs *entry = *list; entry; entry = entry->ifa_next) {
-        if (!entry->ifa_addr) continue;
-        struct sockaddr_in address = {.sin_family = AF_INET};
-        address.sin_addr.s_addr = inet_addr(fault == PUBLIC ? "11.0.0.1" : "10.0.0.1");
-        memcpy(entry->ifa_addr, &address, sizeof address);
-    }
-    return 0;
 }

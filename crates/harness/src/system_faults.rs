@@ -20,8 +20,8 @@ const VARIABLE: &str = "SYSTEM_FAULTS";
 /// });
 /// ```
 ///
-/// The calls are `write`, `gettimeofday`, `getifaddrs`, `poll`, which includes `epoll_wait`, and
-/// `send`, `recv`, `connect` and `accept` on TCP sockets.
+/// The calls are `write`, `gettimeofday`, `poll`, which includes `epoll_wait`, `socket` for IPv6,
+/// and `send`, `recv`, `connect` and `accept` on TCP sockets.
 ///
 /// | fault | effect |
 /// |---|---|
@@ -30,7 +30,7 @@ const VARIABLE: &str = "SYSTEM_FAULTS";
 /// | `flip` | `recv` flips one of the received bits |
 /// | `delay` | the call begins 2 ms late, as if preempted. A later fault in the list can follow |
 /// | `back` | `gettimeofday` finds that the clock was set back by another hour |
-/// | `public`, `private` | `getifaddrs` lists only the address 11.0.0.1, or only 10.0.0.1 |
+/// | `public` | `accept` reports that the connection comes from 11.0.0.1 |
 ///
 /// The process is the same test program, with a preloaded library. It runs the calling test again,
 /// so this call must be all that the test does.

@@ -42,6 +42,16 @@ pub enum ReconfigureError {
         /// Where the server would [listen](crate::Config::listen) with the new configuration.
         listed: String,
     },
+    /// The field `listen` was added or removed. The server would listen where it does now, but would
+    /// treat [public addresses](crate::Rejection::PublicAddress) differently, which needs a restart.
+    #[error("{}: restart server {pid} to apply that", other_filter(*.refuses_public))]
+    #[non_exhaustive]
+    OtherFilter {
+        /// The pid of the server that has rejected the configuration.
+        pid: Pid,
+        /// Whether the running server refuses connections from public addresses.
+        refuses_public: bool,
+    },
     /// The configuration belongs to another cluster. Servers with different names cannot talk, so
     /// stop the traffic and wait until it has arrived, stop all servers, and only then start them.
     #[error(
@@ -81,6 +91,14 @@ fn cluster(name: &Option<String>) -> String {
     match name {
         Some(name) => format!("cluster {name:?}"),
         None => "a cluster without a name".to_owned(),
+    }
+}
+
+fn other_filter(refuses_public: bool) -> &'static str {
+    if refuses_public {
+        "the new field `listen` admits connections from public addresses"
+    } else {
+        "without the field `listen`, connections from public addresses are refused"
     }
 }
 

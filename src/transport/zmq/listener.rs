@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use mio::{Token, Waker};
 
+use super::filter;
 use super::monitor::SocketMonitor;
 use super::poller::Poller;
 use super::socket::ZmqSocket;
 use crate::endpoint::Endpoint;
-use crate::rejection::Rejection;
 use crate::spawn::spawn;
 use crate::transport::Rejected;
 use crate::transport::net::{PathLock, bind};
@@ -54,7 +54,8 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// Listens on `endpoint`. `tcp://*:PORT` stands for all addresses of the machine.
+    /// Listens on `endpoint`. `tcp://*:PORT` stands for all addresses of the machine, and
+    /// turns the [`filter`] on.
     ///
     /// If an IPv6 address is not assigned to the machine yet, this waits a few seconds for it.
     pub(super) fn bind(
@@ -68,13 +69,18 @@ impl Listener {
         let waker = Arc::new(poller.waker(WAKER)?);
         let mut socket = ZmqSocket::new(&context, zmq::DEALER)?;
         set_options(socket.options())?;
-        let monitor = SocketMonitor::start(&context, &socket)?;
+        let monitor = SocketMonitor::start(&context, &socket, endpoint)?;
         poller.watch(socket.descriptor()?, SOCKET)?;
         poller.watch(monitor.descriptor()?, MONITOR)?;
         let lock = PathLock::take(endpoint)?;
         // Do not let libzmq open the listening socket. It would delete any file at the path of an
         // `ipc://` url, and the bundled libzmq ignores its keepalive options.
-        let listening = OwnedFd::from(bind::listen(endpoint)?);
+        let listening = bind::listen(endpoint)?;
+        if endpoint.is_implicit() {
+            let local = listening.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidData)?;
+            filter::refuse_public_addresses(&mut socket, local)?;
+        }
+        let listening = OwnedFd::from(listening);
         let url = endpoint.to_string();
         socket.bind(&url, listening.try_clone()?)?;
         Ok(Self {
@@ -100,10 +106,8 @@ impl Listener {
 
     /// Returns the next connection that libzmq itself rejected.
     pub(super) fn poll_rejection(&mut self) -> Option<Rejected> {
-        if !self.monitor.poll_failed_handshake() {
-            return None;
-        }
-        Some(Rejected { reason: Rejection::Handshake, address: None })
+        let reason = self.monitor.poll_rejection()?;
+        Some(Rejected { reason, address: None })
     }
 
     /// Blocks until a message or a monitor event arrives, the waker fires, or `timeout` expires.

@@ -1,11 +1,14 @@
 //! Receives the events that libzmq reports for the listening socket, such as failed handshakes.
 
-use std::io;
 use std::os::fd::RawFd;
+use std::{io, iter};
 
 use zmq::SocketEvent;
 
+use super::filter;
 use super::socket::ZmqSocket;
+use crate::endpoint::Endpoint;
+use crate::rejection::Rejection;
 
 /// The in-process address at which libzmq reports on the listening socket, for example on a failed
 /// handshake. A fixed name is enough: the name is local to a libzmq context, and a context has at
@@ -31,9 +34,17 @@ pub(super) struct SocketMonitor {
 }
 
 impl SocketMonitor {
-    /// Starts the monitor of a socket, which must not be bound yet.
-    pub(super) fn start(context: &zmq::Context, socket: &ZmqSocket) -> io::Result<Self> {
-        socket.monitor(ENDPOINT, EVENTS)?;
+    /// Starts the monitor of a socket, which must not be bound yet. It also reports the connections
+    /// that the [`filter`] refuses, if a server that listens on `endpoint` has one.
+    pub(super) fn start(
+        context: &zmq::Context,
+        socket: &ZmqSocket,
+        endpoint: &Endpoint,
+    ) -> io::Result<Self> {
+        // Subscribe only if needed: libzmq repeats this event in a busy loop while it lacks
+        // descriptors.
+        let refusals = if endpoint.is_implicit() { SocketEvent::ACCEPT_FAILED as i32 } else { 0 };
+        socket.monitor(ENDPOINT, EVENTS | refusals)?;
         let events = ZmqSocket::new(context, zmq::PAIR)?;
         events.options().set_rcvhwm(0)?;
         events.connect(ENDPOINT)?;
@@ -49,16 +60,23 @@ impl SocketMonitor {
         let _ = socket.monitor(&format!("{ENDPOINT}-none"), 0);
     }
 
-    /// Consumes pending events, up to and including the next failed handshake. Returns whether a
-    /// failed handshake was found.
-    pub(super) fn poll_failed_handshake(&mut self) -> bool {
-        self.skip_to(SocketEvent::HANDSHAKE_FAILED_PROTOCOL)
+    /// Consumes pending events, up to and including the next one that reports a rejected connection.
+    pub(super) fn poll_rejection(&mut self) -> Option<Rejection> {
+        loop {
+            match self.next_event()? {
+                (SocketEvent::HANDSHAKE_FAILED_PROTOCOL, _) => return Some(Rejection::Handshake),
+                (SocketEvent::ACCEPT_FAILED, errno) if filter::has_refused(errno) => {
+                    return Some(Rejection::PublicAddress);
+                }
+                _ => {}
+            }
+        }
     }
 
     /// Consumes pending events, and returns whether one says that the socket no longer listens.
     pub(super) fn poll_closed(&mut self) -> bool {
         self.rearm();
-        self.skip_to(SocketEvent::CLOSED)
+        iter::from_fn(|| self.next_event()).any(|(kind, _)| kind == SocketEvent::CLOSED)
     }
 
     /// Returns how many connections are open, according to the events that were consumed.
@@ -74,19 +92,8 @@ impl SocketMonitor {
         self.is_ready = true;
     }
 
-    /// Discards pending events until it finds one of the kind `wanted`. Returns whether it has
-    /// found one.
-    fn skip_to(&mut self, wanted: SocketEvent) -> bool {
-        while let Some(event) = self.next_event() {
-            if event == wanted {
-                return true;
-            }
-        }
-        false
-    }
-
-    /// Returns the kind of the next event, which is in its first two bytes.
-    fn next_event(&mut self) -> Option<SocketEvent> {
+    /// Returns the kind of the next event, and its value, whose meaning depends on the kind.
+    fn next_event(&mut self) -> Option<(SocketEvent, i32)> {
         if !self.is_ready {
             return None;
         }
@@ -95,7 +102,8 @@ impl SocketMonitor {
             return None;
         };
         let _endpoint = self.events.receive().ok()?;
-        let kind = SocketEvent::from_raw(u16::from_ne_bytes(*message.first_chunk()?));
+        let (kind, value) = message.split_first_chunk()?;
+        let kind = SocketEvent::from_raw(u16::from_ne_bytes(*kind));
         match kind {
             SocketEvent::ACCEPTED => self.connections += 1,
             SocketEvent::DISCONNECTED => self.connections = self.connections.saturating_sub(1),
@@ -103,7 +111,7 @@ impl SocketMonitor {
             SocketEvent::CLOSED => self.connections = 0,
             _ => {}
         }
-        Some(kind)
+        Some((kind, i32::from_ne_bytes(*value.first_chunk()?)))
     }
 }
 
@@ -127,14 +135,14 @@ mod tests {
             let kind = SocketEvent::HANDSHAKE_FAILED_PROTOCOL.to_raw().to_ne_bytes();
             for _ in 0..100 {
                 for _ in 0..100 {
-                    reporter.send_first_part(&[&kind]).unwrap();
+                    reporter.send_first_part(&[&kind, &[0; 4]]).unwrap();
                     reporter.send(&[b"tcp://127.0.0.1:4001"]).unwrap();
                 }
                 monitor.rearm();
                 for _ in 0..100 {
-                    assert!(monitor.poll_failed_handshake());
+                    assert_eq!(monitor.poll_rejection(), Some(Rejection::Handshake));
                 }
-                assert!(!monitor.poll_failed_handshake());
+                assert_eq!(monitor.poll_rejection(), None);
             }
         });
     }

@@ -1,8 +1,7 @@
-//! Shares memory and file descriptors between Rust and libzmq.
+//! Shares memory between Rust and libzmq, and sets the options that the crate `zmq` lacks.
 
 use std::ffi::{c_int, c_void};
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
 use std::panic::{self, AssertUnwindSafe};
 
 use bytes::Bytes;
@@ -97,15 +96,14 @@ unsafe extern "C" fn release(_data: *mut c_void, hint: *mut c_void) {
     let _ = panic::catch_unwind(AssertUnwindSafe(|| drop(lent)));
 }
 
-/// Makes the next `bind` of `socket` take over `listener`, instead of opening a socket of its own.
-#[allow(unsafe_code, reason = "the crate `zmq` lacks the option `ZMQ_USE_FD`")]
-pub(super) fn use_descriptor(socket: &mut zmq::Socket, listener: BorrowedFd<'_>) -> io::Result<()> {
-    let option = zmq_sys::ZMQ_USE_FD as c_int;
-    let descriptor: c_int = listener.as_raw_fd();
-    let value = (&raw const descriptor).cast::<c_void>();
-    // SAFETY: The socket is open, and `value` points to a `c_int`, which libzmq copies.
-    let rc =
-        unsafe { zmq_sys::zmq_setsockopt(socket.as_mut_ptr(), option, value, size_of::<c_int>()) };
+/// Sets an option of `socket` to the bytes of `value`.
+#[allow(unsafe_code, reason = "the crate `zmq` lacks `ZMQ_USE_FD` and `ZMQ_TCP_ACCEPT_FILTER`")]
+pub(super) fn set_option(socket: &mut zmq::Socket, option: u32, value: &[u8]) -> io::Result<()> {
+    let bytes = value.as_ptr().cast::<c_void>();
+    // SAFETY: The socket is open, and `bytes` points to `value.len()` bytes, which libzmq copies.
+    let rc = unsafe {
+        zmq_sys::zmq_setsockopt(socket.as_mut_ptr(), option as c_int, bytes, value.len())
+    };
     if rc == -1 {
         return Err(io::Error::last_os_error());
     }

@@ -9,7 +9,7 @@
 
 use std::io;
 use std::mem;
-use std::os::fd::{AsFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
 use bytes::{BufMut, Bytes};
 
@@ -22,6 +22,9 @@ use crate::transport::net::Held;
 /// frame, copying the header and the body into one part is cheaper than sending the body as a
 /// second part.
 pub(super) const MAX_FIRST_PART: usize = HEADER_LEN + checksum::LEN + 256;
+
+/// The number of this option in `zmq.h`. The crate `zmq-sys` does not export it.
+const ZMQ_TCP_ACCEPT_FILTER: u32 = 38;
 
 /// A socket of libzmq. None of its methods blocks.
 pub(super) struct ZmqSocket(zmq::Socket);
@@ -40,9 +43,16 @@ impl ZmqSocket {
         &self.0
     }
 
+    /// Adds a network, such as `10.0.0.0/8`, to those from which a later `bind` accepts connections.
+    /// A socket without any accepts all connections.
+    pub(super) fn accept_from(&mut self, network: &str) -> io::Result<()> {
+        shared::set_option(&mut self.0, ZMQ_TCP_ACCEPT_FILTER, network.as_bytes())
+    }
+
     /// Accepts connections from `listener`, which already listens on `endpoint`.
     pub(super) fn bind(&mut self, endpoint: &str, listener: OwnedFd) -> io::Result<()> {
-        shared::use_descriptor(&mut self.0, listener.as_fd())?;
+        let descriptor = listener.as_raw_fd().to_ne_bytes();
+        shared::set_option(&mut self.0, zmq_sys::ZMQ_USE_FD, &descriptor)?;
         uninterrupted(|| self.0.bind(endpoint))?;
         // From now on, libzmq owns the descriptor, and closes it when the socket is unbound.
         mem::forget(listener);
