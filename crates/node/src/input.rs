@@ -16,56 +16,64 @@ use crate::args::{Args, Mode};
 use crate::command::Command;
 use crate::console::{Exit, warn};
 use crate::signals::Interruption;
-use crate::threads;
+use crate::threads::Reserved;
 
-/// Starts the thread that reads stdin, turns the input into commands, and passes them to `execute`.
-/// If stdin is a terminal, the thread first prints `hint`, which tells the user what to type.
-pub fn start(
-    args: &Args,
+/// The thread that reads stdin. It reads nothing until [`start`](Self::start).
+pub struct Reader {
+    thread: Reserved<()>,
     hint: &'static str,
     interruption: Interruption,
-    mut execute: impl FnMut(Command) + Send + 'static,
-) -> Result<()> {
-    let Args { supervised, stay, linger, stdin: reads_any_input, .. } = *args;
-    let runs_all = matches!(args.mode(), Mode::All);
-    threads::spawn("stdin", move || {
-        let mut stdin = io::stdin().lock();
-        if supervised {
-            while let Some(command) = Command::read_from(&mut stdin) {
-                execute(command);
+}
+
+impl Reader {
+    /// If stdin is a terminal, the thread will first print `hint`, which tells the user what to type.
+    pub fn new(hint: &'static str, interruption: Interruption) -> Result<Self> {
+        Ok(Self { thread: Reserved::new("stdin")?, hint, interruption })
+    }
+
+    /// Begins to turn the input into commands, and to pass them to `execute`.
+    pub fn start(self, args: &Args, mut execute: impl FnMut(Command) + Send + 'static) {
+        let Self { thread, hint, interruption } = self;
+        let Args { supervised, stay, linger, stdin: reads_any_input, .. } = *args;
+        let runs_all = matches!(args.mode(), Mode::All);
+        thread.run(move || {
+            let mut stdin = io::stdin().lock();
+            if supervised {
+                while let Some(command) = Command::read_from(&mut stdin) {
+                    execute(command);
+                }
+                // Stdin is a pipe from the parent process, and ends or breaks only when the parent
+                // exits. Exit too, so that even `kill -9` of the parent leaves no orphans.
+                process::exit(Exit::Interrupted as i32);
             }
-            // Stdin is a pipe from the parent process, and ends or breaks only when the parent
-            // exits. Exit too, so that even `kill -9` of the parent leaves no orphans.
-            process::exit(Exit::Interrupted as i32);
-        }
-        // Ask early, because a closed terminal no longer counts as one.
-        let is_terminal = stdin.is_terminal();
-        let is_interactive = is_interactive();
-        if is_interactive {
-            let key = if stay { "Ctrl-C" } else { "Ctrl-D" };
-            warn(format_args!("{hint}; {key} quits"));
-        } else if !reads_any_input {
-            ignore_input(|| execute(Command::CloseOutbox));
-            return;
-        }
-        match send_lines(stdin, &interruption, &mut execute) {
-            Err(error) if !(is_terminal && is_hangup(&error)) => {
-                warn(format_args!("cannot read stdin: {error}"));
-                execute(Command::FailInput);
+            // Ask early, because a closed terminal no longer counts as one.
+            let is_terminal = stdin.is_terminal();
+            let is_interactive = is_interactive();
+            if is_interactive {
+                let key = if stay { "Ctrl-C" } else { "Ctrl-D" };
+                warn(format_args!("{hint}; {key} quits"));
+            } else if !reads_any_input {
+                ignore_input(|| execute(Command::CloseOutbox));
+                return;
             }
-            _ if stay => return,
-            _ => {}
-        }
-        if runs_all || !is_interactive {
-            // Stdin has ended, but the other servers may still be sending their last lines. To
-            // receive those, close only the outbox, and wait for `linger` before finishing. The
-            // server ends sooner if all peers close their outboxes too.
-            execute(Command::CloseOutbox);
-            thread::sleep(linger);
-        }
-        execute(Command::Finish);
-    })?;
-    Ok(())
+            match send_lines(stdin, &interruption, &mut execute) {
+                Err(error) if !(is_terminal && is_hangup(&error)) => {
+                    warn(format_args!("cannot read stdin: {error}"));
+                    execute(Command::FailInput);
+                }
+                _ if stay => return,
+                _ => {}
+            }
+            if runs_all || !is_interactive {
+                // Stdin has ended, but the other servers may still be sending their last lines. To
+                // receive those, close only the outbox, and wait for `linger` before finishing. The
+                // server ends sooner if all peers close their outboxes too.
+                execute(Command::CloseOutbox);
+                thread::sleep(linger);
+            }
+            execute(Command::Finish);
+        });
+    }
 }
 
 fn send_lines(

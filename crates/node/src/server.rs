@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
     Config, Envelope, FinalReport, Loss, LossError, Mailbox, Monitor, PeerChanges, Pid,
@@ -21,14 +21,15 @@ use raft_cluster::{
 };
 
 use self::files::{Files, Settings};
+use self::metrics::MetricsServer;
 use self::outbox::Outbox;
 use self::printer::Printer;
 use crate::args::Args;
 use crate::command::Command;
 use crate::console::{Exit, list, warn};
-use crate::input::{self, split_pid};
-use crate::signals::{self, Interruption, Trigger};
-use crate::threads;
+use crate::input::{Reader, split_pid};
+use crate::signals::{self, Trigger};
+use crate::threads::Reserved;
 
 const HINT: &str = "a line typed goes to all, `@3 text` to server 3";
 
@@ -44,10 +45,17 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let inbox_end = Trigger::new();
     let interruption = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
 
+    let reloads = files.watch(&settings, reload.clone())?;
+    let metrics = args.metrics.map(MetricsServer::bind).transpose()?;
+    let reader = Reader::new(HINT, interruption.clone())?;
+    let control_thread = Reserved::new("control")?;
+
+    // Nothing may fail after this start. The server acknowledges its peers' messages at once, so an
+    // early exit would lose them without anybody noticing.
     let mut printer = Printer::new(args, pid);
     let (Mailbox { outbox, mut inbox, .. }, server) = start(args, pid, &settings)?;
-    if let Some(address) = args.metrics {
-        metrics::serve(address, server.monitor())?;
+    if let Some(metrics) = metrics {
+        metrics.serve(server.monitor());
     }
     // Sending fails only if the server has already stopped, and its final report then says why.
     let _ = outbox.send(Envelope::broadcast(args.message.clone()));
@@ -58,19 +66,18 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let _open_outbox = if args.stay { Some(outbox.clone()) } else { None };
     let has_lost_input = read_input(
         args,
+        reader,
         outbox,
         server.monitor(),
-        interruption.clone(),
         finish.clone(),
         shutdown.clone(),
-        reload.clone(),
-    )?;
-    let reloads = files.watch(settings, reload)?;
+        reload,
+    );
     let mut events = server.events().clone();
     let drainer = server.drainer();
     let timeout = args.linger.max(MIN_DRAIN_TIMEOUT);
     let (sender, results) = bounded(0);
-    let control = threads::spawn("control", {
+    let control = control_thread.run({
         let finish = finish.clone();
         let shutdown = shutdown.clone();
         let inbox_end = inbox_end.clone();
@@ -78,7 +85,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
             Ending::Finish => server.finish(),
             Ending::Shutdown => stop(server, &inbox_end, timeout),
         }
-    })?;
+    });
 
     loop {
         if printer.has_failed() {
@@ -107,7 +114,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     }
     printer.traffic(&queued(None, &inbox), &queued(None, &events));
     let ended = control.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
-    let report = match ended {
+    let report = match ended.context("the control thread has not run")? {
         Ok(report) => report,
         Err(error) => {
             if exit_status(&error.report.losses) != Exit::Success {
@@ -152,22 +159,22 @@ fn listening_url(args: &Args, config: &Config, server: &Server) -> String {
     }
 }
 
-/// Starts the thread that reads stdin and sends its lines to the peers. Returns a flag that is set
+/// Begins to read stdin, and to send its lines to the peers. Returns a flag that is set
 /// if stdin could not be read, or if a line of `--stdin` could not be sent.
 fn read_input(
     args: &Args,
+    reader: Reader,
     outbox: Sender<Envelope>,
     monitor: Monitor,
-    interruption: Interruption,
     finish: Trigger,
     shutdown: Trigger,
     reload: Trigger,
-) -> Result<Arc<AtomicBool>> {
+) -> Arc<AtomicBool> {
     let mut outbox = Some(Outbox::new(outbox));
     let has_lost_input = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&has_lost_input);
     let needs_all_lines = args.stdin;
-    input::start(args, HINT, interruption, move |command| match command {
+    reader.start(args, move |command| match command {
         Command::Send(line) => {
             if let Err(error) = send_line(line, outbox.as_mut(), &monitor) {
                 if needs_all_lines {
@@ -181,8 +188,8 @@ fn read_input(
         Command::Finish => finish.fire(),
         Command::Shutdown => shutdown.fire(),
         Command::Reload => reload.fire(),
-    })?;
-    Ok(has_lost_input)
+    });
+    has_lost_input
 }
 
 fn send_line(line: Vec<u8>, outbox: Option<&mut Outbox>, monitor: &Monitor) -> Result<()> {

@@ -14,7 +14,7 @@ use crate::args::Args;
 use crate::child::Child;
 use crate::command::Command;
 use crate::console::{Exit, list, warn};
-use crate::input::{self, split_pid};
+use crate::input::{Reader, split_pid};
 use crate::signals::{self, Trigger};
 
 const HINT: &str = "a line typed goes from the first server to all, `@3 text` to server 3, and \
@@ -33,6 +33,7 @@ pub fn run(args: &Args) -> Result<Exit> {
     let shutdown = Trigger::new();
     let reload = Trigger::new();
     let interruption = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
+    let reader = Reader::new(HINT, interruption)?;
 
     let width = config.pids().iter().max().map_or(0, |pid| pid.to_string().len());
     let output = MergedOutput::new(shutdown.clone());
@@ -53,7 +54,7 @@ pub fn run(args: &Args) -> Result<Exit> {
     }
     let (sender, mut commands) = bounded(0);
     // Sending fails only when the program exits.
-    input::start(args, HINT, interruption, move |command| drop(sender.send(command)))?;
+    reader.start(args, move |command| drop(sender.send(command)));
 
     let mut worst = Exit::Success;
     while !supervisor.children.is_empty() {

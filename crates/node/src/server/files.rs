@@ -19,6 +19,7 @@ use crate::threads;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The contents of the configuration file and of the secret key file.
+#[derive(Clone)]
 pub struct Settings {
     pub config: Config,
     pub secret_key: Option<SecretKey>,
@@ -47,9 +48,9 @@ impl Files {
     /// Reloads the configuration and the secret key when `reload` fires, or when `--watch-config`
     /// finds a change. Returns the channel on which the results arrive. The files are read on a
     /// separate thread, because a file system can hang.
-    pub fn watch(self, initial: Settings, reload: Trigger) -> Result<Receiver<Result<Settings>>> {
+    pub fn watch(self, initial: &Settings, reload: Trigger) -> Result<Receiver<Result<Settings>>> {
         let (sender, reloads) = bounded(0);
-        let mut applied = fingerprint(&Ok(initial));
+        let mut applied = fingerprint(&Ok(initial.clone()));
         threads::spawn("reload", move || {
             loop {
                 let current = self.wait_for_change(applied, &reload);

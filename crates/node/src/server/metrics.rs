@@ -16,10 +16,11 @@ use raft_cluster::prometheus::Collector;
 use raft_cluster::prometheus::prometheus_client::encoding::prometheus_text;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{self, Runtime};
 use tokio::task::JoinSet;
-use tokio::{runtime, time};
+use tokio::time;
 
-use crate::threads;
+use crate::threads::Reserved;
 
 /// How many connections are open at once, so that HTTP clients cannot use up the file descriptors
 /// of the server. Further connections wait.
@@ -31,17 +32,29 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after `accept` has failed. Its cause, such as a lack of file descriptors, may last.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Starts an HTTP server on a thread of its own, which runs until the process ends.
-pub fn serve(address: SocketAddr, monitor: Monitor) -> Result<()> {
-    let mut registry = Registry::default();
-    registry.register_collector(Box::new(Collector::new(monitor)));
+/// An HTTP server with all that it needs. Its clients wait until [`serve`](Self::serve).
+pub struct MetricsServer {
+    listener: TcpListener,
+    runtime: Runtime,
+    thread: Reserved<()>,
+}
 
-    let failed = || format!("cannot serve metrics on {address}");
-    let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.with_context(failed)?;
-    let listener = runtime.block_on(TcpListener::bind(address)).with_context(failed)?;
-    threads::spawn("metrics", move || runtime.block_on(accept(listener, Arc::new(registry))))?;
-    Ok(())
+impl MetricsServer {
+    pub fn bind(address: SocketAddr) -> Result<Self> {
+        let failed = || format!("cannot serve metrics on {address}");
+        let runtime = runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.with_context(failed)?;
+        let listener = runtime.block_on(TcpListener::bind(address)).with_context(failed)?;
+        Ok(Self { listener, runtime, thread: Reserved::new("metrics")? })
+    }
+
+    /// Answers requests on a thread of its own, until the process ends.
+    pub fn serve(self, monitor: Monitor) {
+        let Self { listener, runtime, thread } = self;
+        let mut registry = Registry::default();
+        registry.register_collector(Box::new(Collector::new(monitor)));
+        thread.run(move || runtime.block_on(accept(listener, Arc::new(registry))));
+    }
 }
 
 async fn accept(listener: TcpListener, registry: Arc<Registry>) {

@@ -58,6 +58,8 @@ fn a_port_in_use_is_named() {
     site.refuses(&format!("--pid 1 --metrics {address}"), &error);
     site.configure(&configuration(&[(1, address.to_string())]));
     site.refuses("--pid 1", "in use");
+    // The port for metrics comes first, because a server that has started acknowledges messages.
+    site.refuses(&format!("--pid 1 --metrics {address}"), &error);
 }
 
 #[test]

@@ -69,6 +69,26 @@ fn too_few_threads_are_an_error() {
     limit.assert_clean_failures(site.node_command(&["--pid=1"]), "has ended", 2);
 }
 
+/// A server that has started may have acknowledged messages, which a failure would then lose.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_lack_of_threads_is_found_before_the_server_starts() {
+    let site = Site::of(&[1]);
+    let limit = harness::ThreadLimit::compile();
+    let address = free_address().to_string();
+    let mut command = site.node_command(&["--pid=1", "--metrics", &address]);
+    limit.apply(&mut command);
+    for threads in 0.. {
+        limit.set(threads);
+        let Finished { code, stdout, stderr } = Process::spawn(&mut command).finish();
+        if code == Some(0) {
+            return assert!(threads > 0, "the limit has no effect");
+        }
+        assert_eq!(code, Some(2), "with {threads} threads: {stderr:#?}");
+        assert!(stdout.is_empty(), "with {threads} threads: {stdout:#?}");
+    }
+}
+
 #[test]
 #[cfg(target_os = "linux")]
 fn a_full_disk_is_an_error() {
