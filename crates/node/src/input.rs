@@ -8,6 +8,7 @@ use std::{process, str, thread};
 use anyhow::Result;
 use raft_cluster::Pid;
 use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{FileType, fstat};
 use rustix::io::{Errno, ioctl_fionread, retry_on_intr};
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
@@ -82,11 +83,27 @@ fn send_lines(
     mut execute: impl FnMut(Command),
 ) -> io::Result<()> {
     let rest = lines::read(input, |line| execute(Command::Send(line)))?;
-    // Ctrl-C also ends the program that writes to our pipe, usually within a line.
-    if !rest.is_empty() && !interruption.arrives_soon() {
-        execute(Command::Send(rest));
+    if rest.is_empty() {
+        return Ok(());
     }
+    // A signal to the whole pipeline also ends the program that writes to it, usually within a line.
+    if !is_file() {
+        if interruption.arrives_soon() {
+            return Ok(());
+        }
+        if interruption.has_hung_up() {
+            return Err(io::Error::other(
+                "its last line has no line end, so SIGHUP may have cut it, and it was not sent",
+            ));
+        }
+    }
+    execute(Command::Send(rest));
     Ok(())
+}
+
+/// Returns whether stdin is a regular file, whose end does not depend on a running writer.
+fn is_file() -> bool {
+    fstat(io::stdin()).is_ok_and(|status| FileType::from_raw_mode(status.st_mode).is_file())
 }
 
 /// Returns whether a read from a terminal has failed because the terminal was closed, which is a

@@ -52,6 +52,8 @@ pub struct Interruption {
     trigger: Trigger,
     /// The signal handler itself sets this, so it does not wait for the thread that handles signals.
     has_arrived: Arc<AtomicBool>,
+    /// The same for SIGHUP.
+    has_hung_up: Arc<AtomicBool>,
 }
 
 impl Interruption {
@@ -66,6 +68,12 @@ impl Interruption {
         thread::sleep(SIGNAL_DELAY);
         self.has_arrived.load(Ordering::SeqCst)
     }
+
+    /// Returns whether SIGHUP has ever arrived. This program survives a closed terminal, and may
+    /// reach the end of its input long after that has killed the writer.
+    pub fn has_hung_up(&self) -> bool {
+        self.has_hung_up.load(Ordering::SeqCst)
+    }
 }
 
 /// Starts the thread that handles signals. The first SIGINT or SIGTERM fires `shutdown`.
@@ -74,7 +82,11 @@ impl Interruption {
 /// therefore forced to exit on a later SIGINT, or after `linger` plus `STDOUT_TIMEOUT`. A later
 /// SIGTERM is ignored, because `timeout` sends one to its child and another to the process group.
 pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Interruption> {
-    let interruption = Interruption { trigger: Trigger::new(), has_arrived: Arc::default() };
+    let interruption = Interruption {
+        trigger: Trigger::new(),
+        has_arrived: Arc::default(),
+        has_hung_up: Arc::default(),
+    };
     let signalled = interruption.trigger.clone();
     let is_leaving = Arc::new(AtomicBool::new(false));
     let status = Exit::Interrupted as i32;
@@ -82,6 +94,7 @@ pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Int
     for signal in [SIGINT, SIGTERM] {
         flag::register(signal, Arc::clone(&interruption.has_arrived))?;
     }
+    flag::register(SIGHUP, Arc::clone(&interruption.has_hung_up))?;
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     threads::spawn("signals", move || {
         for signal in signals.forever() {

@@ -1,4 +1,4 @@
-//! SIGINT and SIGTERM to one server.
+//! Signals to one server, and to the program that writes its input.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -87,27 +87,57 @@ fn an_interrupt_ends_a_server_that_finishes_beside_a_stalled_peer() {
     peer.shutdown().unwrap();
 }
 
+/// Ends the input of `node --stdin` within a line, just after `signal`. Checks that the peer does
+/// not get that line, and returns how `node` has ended.
+fn cut_a_line(signal: Signal) -> Finished {
+    let site = Site::of(&[1, 2]);
+    let (mailbox, peer) = Server::start(&site.config(), Pid::new(2)).unwrap();
+    drop(mailbox.outbox);
+    let mut command = site.node_command(&["--pid=1", "--stdin", "--linger=60"]);
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    let mut node = Process::adopt(child);
+    input.write_all(b"pay 1000000\npay 10").unwrap();
+    for text in ["hello there", "pay 1000000"] {
+        assert_eq!(mailbox.inbox.recv_timeout(BOUND).unwrap().msg, text);
+    }
+
+    node.signal(signal);
+    drop(input);
+    let finished = node.finish();
+    peer.drain(BOUND);
+    assert_eq!(mailbox.inbox.iter().next(), None);
+    finished
+}
+
 /// Ctrl-C reaches a whole pipeline, so it also ends the program that writes the input. This is
 /// repeated, because a race decides whether `node` first notices the signal or the end of its input.
 #[test]
-fn a_line_that_a_signal_has_cut_is_not_sent() {
+fn a_line_that_an_interrupt_has_cut_is_not_sent() {
     for signal in [Signal::INT, Signal::TERM].repeat(10) {
-        let site = Site::of(&[1, 2]);
-        let (mailbox, peer) = Server::start(&site.config(), Pid::new(2)).unwrap();
-        let mut command = site.node_command(&["--pid=1", "--stdin", "--linger=60"]);
-        let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
-        let mut input = child.stdin.take().unwrap();
-        let mut node = Process::adopt(child);
-        input.write_all(b"pay 1000000\npay 10").unwrap();
-        for text in ["hello there", "pay 1000000"] {
-            assert_eq!(mailbox.inbox.recv_timeout(BOUND).unwrap().msg, text);
-        }
-
-        node.signal(signal);
-        drop(input);
-        let Finished { code, stderr, .. } = node.finish();
-        peer.drain(BOUND);
-        assert_eq!(mailbox.inbox.iter().next(), None);
+        let Finished { code, stderr, .. } = cut_a_line(signal);
         assert_eq!(code, Some(0), "{stderr:#?}");
+    }
+}
+
+/// A closed terminal sends SIGHUP to the whole pipeline.
+#[test]
+fn a_line_that_a_hangup_may_have_cut_is_not_sent_and_is_an_error() {
+    let finished = cut_a_line(Signal::HUP);
+    assert_eq!(finished.code, Some(1), "{finished:?}");
+    assert!(finished.text().contains("its last line has no line end"), "{finished:?}");
+}
+
+#[test]
+fn without_a_signal_the_last_line_of_a_pipe_needs_no_line_end() {
+    let site = Site::of(&[1, 2]);
+    let (mailbox, _peer) = Server::start(&site.config(), Pid::new(2)).unwrap();
+    drop(mailbox.outbox);
+    let mut command = site.node_command(&["--pid=1", "--stdin", "--linger=60"]);
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(b"pay 10").unwrap();
+    let _node = Process::adopt(child);
+    for text in ["hello there", "pay 10"] {
+        assert_eq!(mailbox.inbox.recv_timeout(BOUND).unwrap().msg, text);
     }
 }

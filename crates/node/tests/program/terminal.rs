@@ -225,7 +225,7 @@ fn received_by_server_2(input: impl AsRef<[u8]>, arguments: &[&str]) -> Vec<Stri
 }
 
 #[test]
-fn a_last_line_without_a_newline_is_sent() {
+fn the_last_line_of_a_file_needs_no_newline() {
     let received = received_by_server_2("pay 1\npay 2", &[]);
     assert_eq!(received, ["peer 1 to all: pay 1", "peer 1 to all: pay 2"]);
 }
