@@ -21,7 +21,7 @@ pub(super) fn from_field(field: Field<'_>) -> Result<Option<SocketAddr>, ConfigE
 }
 
 /// Parses an address with a port, with or without `tcp://`. The host `*` is short for `[::]`.
-pub(crate) fn parse(text: &str) -> Option<SocketAddr> {
+pub fn parse(text: &str) -> Option<SocketAddr> {
     let authority = match text.split_once("://") {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("tcp") => rest,
         _ => text,

@@ -96,6 +96,10 @@ impl Membership {
         current.config.url(self.own).unwrap_or_default().to_owned()
     }
 
+    pub(super) fn listen_url(&self) -> String {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).endpoint.to_string()
+    }
+
     /// Switches the server to `config`, and to the key `secret` if one is given. Blocks until the
     /// input thread and the output thread have both switched.
     pub(super) fn change(

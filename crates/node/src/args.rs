@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use raft_cluster::{PROTOCOL_VERSION, Pid};
+use raft_cluster::{PROTOCOL_VERSION, Pid, parse_listen};
 use raft_keygen::Keygen;
 
 /// Runs the servers of a cluster, and shows the messages that arrive.
@@ -74,8 +74,8 @@ pub struct Args {
     #[arg(long, conflicts_with = "idle_timeout")]
     pub stay: bool,
 
-    /// Serve metrics to Prometheus at `/metrics` on this address, such as 127.0.0.1:9150.
-    #[arg(long, value_name = "ADDR", conflicts_with = "all")]
+    /// Serve metrics to Prometheus at `/metrics` on this address, such as 127.0.0.1:9150 or *:9150.
+    #[arg(long, value_name = "ADDR", conflicts_with = "all", value_parser = parse_address)]
     pub metrics: Option<SocketAddr>,
 
     /// Read the configuration and the secret key again whenever they change, as at SIGHUP.
@@ -177,6 +177,11 @@ fn parse_timeout(text: &str) -> Result<Timeout, String> {
         "never" => Ok(None),
         _ => parse_seconds(text).map(Some).map_err(|error| format!("{error}, or `never`")),
     }
+}
+
+fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
+    parse_listen(text)
+        .ok_or("an IP address with a port is expected, such as 127.0.0.1:9150 or *:9150")
 }
 
 fn parse_seconds(text: &str) -> Result<Duration, &'static str> {

@@ -16,8 +16,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Config, Envelope, FinalReport, Loss, LossError, Mailbox, Monitor, PeerChanges, Pid,
-    ReconfigureError, Server, StartError,
+    Envelope, FinalReport, Loss, LossError, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError,
+    Server, StartError,
 };
 
 use self::files::{Files, Settings};
@@ -59,7 +59,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     }
     // Sending fails only if the server has already stopped, and its final report then says why.
     let _ = outbox.send(Envelope::broadcast(args.message.clone()));
-    printer.listening(&listening_url(args, &settings.config, &server));
+    printer.listening(&server.listen_url());
 
     // For `--stay`, hold on to an outbox, because a server does not stop by itself while one is
     // open.
@@ -149,14 +149,6 @@ fn start(args: &Args, pid: Pid, settings: &Settings) -> Result<(Mailbox, Server)
         StartError::NoSecretKey { .. } => anyhow!("{error}: use `--secret-key FILE`"),
         _ => error.into(),
     })
-}
-
-fn listening_url(args: &Args, config: &Config, server: &Server) -> String {
-    match (&args.listen, config.listen(server.pid())) {
-        (Some(address), _) => format!("tcp://{}", address.trim_start_matches("tcp://")),
-        (None, Some(address)) => format!("tcp://{address}"),
-        (None, None) => server.url(),
-    }
 }
 
 /// Begins to read stdin, and to send its lines to the peers. Returns a flag that is set

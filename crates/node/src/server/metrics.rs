@@ -1,7 +1,8 @@
 //! `--metrics`: serves `/metrics` and `/live` over HTTP.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use raft_cluster::Monitor;
 use raft_cluster::prometheus::Collector;
 use raft_cluster::prometheus::prometheus_client::encoding::prometheus_text;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
-use tokio::net::{TcpListener, TcpStream};
+use rustix::net::sockopt::set_ipv6_v6only;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::{self, Runtime};
 use tokio::task::JoinSet;
 use tokio::time;
@@ -25,6 +27,9 @@ use crate::threads::Reserved;
 /// How many connections are open at once, so that HTTP clients cannot use up the file descriptors
 /// of the server. Further connections wait.
 const MAX_CONNECTIONS: usize = 16;
+
+/// How many further connections may wait.
+const BACKLOG: u32 = 128;
 
 /// How long a connection may last. This equals the default scrape timeout of Prometheus.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +49,7 @@ impl MetricsServer {
         let failed = || format!("cannot serve metrics on {address}");
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.with_context(failed)?;
-        let listener = runtime.block_on(TcpListener::bind(address)).with_context(failed)?;
+        let listener = runtime.block_on(async { listen(address) }).with_context(failed)?;
         Ok(Self { listener, runtime, thread: Reserved::new("metrics")? })
     }
 
@@ -55,6 +60,20 @@ impl MetricsServer {
         registry.register_collector(Box::new(Collector::new(monitor)));
         thread.run(move || runtime.block_on(accept(listener, Arc::new(registry))));
     }
+}
+
+/// Listens as a server does: `[::]` includes IPv4, and also works on a machine without IPv6.
+fn listen(mut address: SocketAddr) -> io::Result<TcpListener> {
+    if address.ip().is_unspecified() && TcpSocket::new_v6().is_err() {
+        address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+    }
+    let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
+    if address.is_ipv6() {
+        set_ipv6_v6only(&socket, false)?;
+    }
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 async fn accept(listener: TcpListener, registry: Arc<Registry>) {

@@ -18,6 +18,9 @@ fn a_wrong_argument_is_named() {
     site.refuses("--pid 3", "1, 2");
     site.refuses("--pid 1 --config elsewhere.json", "elsewhere.json");
     site.refuses("--pid 1 --idle-timeout soon", "or `never`");
+    for address in ["localhost:9150", ":9150", "9150"] {
+        site.refuses(&format!("--pid 1 --metrics {address}"), "such as 127.0.0.1:9150 or *:9150");
+    }
     for seconds in ["never", "-2", "NaN", "1e99"] {
         site.refuses(&format!("--pid 1 --linger {seconds}"), "a number of seconds is expected");
     }

@@ -3,12 +3,14 @@
 #[cfg(target_os = "linux")]
 use std::fs::File;
 use std::io::{self, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use harness::{BOUND, BlockedOutput, Finished, Process, Signal, Site, free_address};
+use harness::{
+    BOUND, BlockedOutput, Finished, Process, Signal, Site, configuration, free_address, wait_until,
+};
 use rustix::net::sockopt::set_socket_linger;
 use serde_json::Value;
 
@@ -174,6 +176,43 @@ fn metrics_are_served_with_one_response_per_connection() {
     assert!(get("/other").starts_with("HTTP/1.1 404 "));
     server.signal(Signal::TERM);
     assert_eq!(server.finish().code, Some(0));
+}
+
+/// Starts a server that listens on all addresses, and returns its port and its first line.
+/// `prepare` gets a port, and returns an argument. Only a successful start proves that the port
+/// is free at all addresses.
+fn start_on_all_addresses(site: &Site, prepare: impl Fn(u16) -> String) -> (u16, Process, String) {
+    let attempt = |_| {
+        let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
+        let mut server = site.node(&["--pid=1", "--stay", &prepare(port)]);
+        let mut lines = Vec::new();
+        wait_until(|| {
+            lines = server.stdout.unread();
+            !lines.is_empty() || server.exit_status().is_some()
+        });
+        Some((port, server, lines.into_iter().next()?))
+    };
+    (0..10).find_map(attempt).expect("the server starts")
+}
+
+#[test]
+fn a_server_with_a_host_name_says_that_it_listens_on_all_addresses() {
+    let site = Site::empty();
+    let (port, _server, first_line) = start_on_all_addresses(&site, |port| {
+        site.configure(&configuration(&[(1, format!("one.localhost:{port}"))]));
+        "--linger=0".to_owned()
+    });
+    assert_eq!(first_line, format!("server 1 listens on tcp://*:{port}"));
+}
+
+#[test]
+fn metrics_are_served_on_all_addresses_for_an_asterisk() {
+    let site = Site::of(&[1]);
+    let (port, _server, _) = start_on_all_addresses(&site, |port| format!("--metrics=*:{port}"));
+    let mut connection = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    connection.write_all(b"GET /live HTTP/1.0\r\n\r\n").unwrap();
+    let response = io::read_to_string(connection).unwrap();
+    assert!(response.starts_with("HTTP/1.0 200 "), "{response}");
 }
 
 /// A load balancer checks a port in this way. Stderr is blocked, so a report of it would hang.
