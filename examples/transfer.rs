@@ -9,18 +9,22 @@
 //!
 //! The sender asks one question for each chunk, so only one chunk is in flight. The receiver
 //! appends it to `copy.iso.part`, and answers with the offset that it needs next. The file gets its
-//! name only if it has the checksum that the original had when the sender started.
+//! name only if it has the checksum that the original had when the sender started. It keeps the
+//! owner and the permissions of a file that it replaces. Otherwise only its owner can read it.
 //!
 //! A copy of this file needs the crates `raft-cluster`, `serde`, `serde_json`, and `xxhash-rust`
 //! with the features `std` and `xxh3`.
 
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Write};
-use std::os::unix::fs::FileExt;
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{self, Path};
 use std::time::Duration;
 
-use raft_cluster::{Asker, BoxError, Bytes, Config, NoAnswer, Pid, Server};
+use raft_cluster::crossbeam_channel::RecvTimeoutError;
+use raft_cluster::{
+    Asker, BoxError, Bytes, Config, Envelope, Mailbox, NoAnswer, PeerState, PeerStats, Pid, Server,
+};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -30,8 +34,11 @@ const RECEIVER: Pid = Pid::new(2);
 /// The size of a chunk, in bytes. Each takes a round trip, so raise this on a long-distance link.
 const CHUNK: usize = 1 << 20;
 
-/// How long the sender waits for a receiver that is away.
+/// How long the sender waits for an answer at first, also if the receiver is away.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The permissions of an incomplete copy: only its owner can read and write it.
+const PRIVATE: u32 = 0o600;
 
 /// The first line of a question. The chunk follows it.
 ///
@@ -55,7 +62,6 @@ fn main() -> Result<(), BoxError> {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
     let config = Config::load("config.json")?;
     let (path, result) = match &arguments[..] {
-        [_, path] if Path::new(path).is_dir() => (path, Err("it is a folder".into())),
         [role, path] if role == "send" => (path, send(&config, path.as_ref())),
         [role, path] if role == "receive" => (path, receive(&config, &path::absolute(path)?)),
         _ => return Err("usage: transfer send|receive FILE".into()),
@@ -64,13 +70,17 @@ fn main() -> Result<(), BoxError> {
 }
 
 fn send(config: &Config, path: &Path) -> Result<(), BoxError> {
+    if !fs::metadata(path)?.is_file() {
+        return Err("it is a folder, a pipe or a device".into());
+    }
     let file = File::open(path)?;
     let (file_size, hasher) = hash(&file)?;
     let mut header = Header { file_size, file_checksum: hasher.digest128(), offset: 0 };
     let (_mailbox, server) = Server::start(config, SENDER)?;
     let asker = server.asker();
+    let mut timeout = TIMEOUT;
     loop {
-        match ask_until_answered(&asker, &read_question(&file, &header)?)? {
+        match ask_until_answered(&asker, &read_question(&file, &header)?, &mut timeout)? {
             Answer::ContinueAt(offset) => header.offset = offset,
             Answer::Complete => return Ok(()),
             Answer::Mismatch => {
@@ -87,33 +97,52 @@ fn read_question(file: &File, header: &Header) -> Result<Bytes, BoxError> {
     let start = question.len();
     let rest = header.file_size.saturating_sub(header.offset);
     question.resize(start + rest.min(CHUNK as u64) as usize, 0);
-    file.read_exact_at(&mut question[start..], header.offset)?;
-    Ok(question.into())
+    match file.read_exact_at(&mut question[start..], header.offset) {
+        Ok(()) => Ok(question.into()),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+            Err("the file has become shorter: send it again".into())
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Repeats a question while the receiver restarts or is busy. A repeat is harmless, because the
 /// receiver ignores a chunk that it does not need next.
-fn ask_until_answered(asker: &Asker, question: &Bytes) -> Result<Answer, BoxError> {
+fn ask_until_answered(
+    asker: &Asker,
+    question: &Bytes,
+    timeout: &mut Duration,
+) -> Result<Answer, BoxError> {
     loop {
-        let error = match asker.ask(RECEIVER, question.clone(), TIMEOUT) {
+        let error = match asker.ask(RECEIVER, question.clone(), *timeout) {
             Ok(answer) => return Ok(answer.parse_json()?),
             Err(error) => error,
         };
-        if !matches!(error, NoAnswer::PeerGone { .. } | NoAnswer::TimedOut { diagnosis: None, .. })
-        {
-            return Err(error.into());
+        match error {
+            NoAnswer::PeerGone { .. } => {}
+            // The receiver is up, so the line or its disk is slow. The same timeout could fail
+            // for ever.
+            NoAnswer::TimedOut { diagnosis: None, .. } => *timeout *= 2,
+            _ => return Err(error.into()),
         }
         eprintln!("trying again: {error}");
     }
 }
 
 fn receive(config: &Config, path: &Path) -> Result<(), BoxError> {
-    // Start the server first. That fails while another receiver still runs and writes the file.
+    if existing_file(path)?.is_some() {
+        // A rename would also replace a file that is protected against writing.
+        File::options().write(true).open(path)?;
+    }
+    // Start the server before touching the part. That fails while another receiver still writes it.
+    // A later failure loses nothing, because the sender repeats its question.
     let (mailbox, server) = Server::start(config, RECEIVER)?;
     let asker = server.asker();
     let mut part_path = path.as_os_str().to_owned();
     part_path.push(".part");
-    let mut part = File::options().read(true).append(true).create(true).open(&part_path)?;
+    let part_path = Path::new(&part_path);
+    let mut part = open_part(part_path)
+        .map_err(|error| format!("cannot open {}: {error}", part_path.display()))?;
     let (mut stored, mut hasher) = hash(&part)?;
     eprintln!("{stored} bytes are already here");
 
@@ -134,13 +163,8 @@ fn receive(config: &Config, path: &Path) -> Result<(), BoxError> {
             continue;
         }
         if hasher.digest128() == header.file_checksum {
-            // The sender may delete the original, so the copy must first survive a power failure.
-            part.sync_all()?;
-            fs::rename(&part_path, path)?;
-            File::open(path.parent().ok_or("the file has no folder")?)?.sync_all()?;
-            asker.answer_json(&question, &Answer::Complete)?;
-            server.shutdown()?; // delivers the answer
-            return Ok(());
+            install(&part, part_path, path)?;
+            return confirm(&question, &mailbox, &server);
         }
         part.set_len(0)?;
         stored = 0;
@@ -148,6 +172,67 @@ fn receive(config: &Config, path: &Path) -> Result<(), BoxError> {
         asker.answer_json(&question, &Answer::Mismatch)?;
     }
     Err("the server has failed".into())
+}
+
+/// Returns the metadata of the regular file at `path`, or `None` if nothing is there.
+fn existing_file(path: &Path) -> Result<Option<Metadata>, BoxError> {
+    match fs::symlink_metadata(path) {
+        Ok(file) if file.is_file() => Ok(Some(file)),
+        Ok(_) => Err("it is a folder, a link, a pipe or a device".into()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Opens or creates the incomplete copy. Refuses links, because they lead to another file.
+fn open_part(path: &Path) -> Result<File, BoxError> {
+    let is_new = match existing_file(path)? {
+        Some(part) if part.nlink() > 1 => return Err("it is a hard link".into()),
+        part => part.is_none(),
+    };
+    let part =
+        File::options().read(true).append(true).create_new(is_new).mode(PRIVATE).open(path)?;
+    part.set_permissions(Permissions::from_mode(PRIVATE))?; // in case it is not new
+    Ok(part)
+}
+
+/// Gives the complete copy its name. It then survives a power failure, so the sender may delete the
+/// original.
+fn install(part: &File, part_path: &Path, path: &Path) -> Result<(), BoxError> {
+    if let Some(old) = existing_file(path)? {
+        fchown(part, Some(old.uid()), Some(old.gid()))
+            .map_err(|error| format!("cannot keep its owner and group: {error}"))?;
+        part.set_permissions(Permissions::from_mode(old.mode() & 0o777))?;
+    }
+    part.sync_all()?;
+    fs::rename(part_path, path)?;
+    match File::open(path.parent().ok_or("the file has no folder")?) {
+        Ok(folder) => folder.sync_all()?,
+        // A folder that cannot be listed cannot be synced. Common file systems also commit a rename
+        // with the file.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => part.sync_all()?,
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
+}
+
+/// Answers the last question until the sender has gone. It repeats that question if `install` has
+/// taken longer than its timeout.
+fn confirm(last: &Envelope, mailbox: &Mailbox, server: &Server) -> Result<(), BoxError> {
+    let asker = server.asker();
+    asker.answer_json(last, &Answer::Complete)?;
+    let is_there =
+        |peer: PeerStats| peer.state == PeerState::Up && peer.incarnation == Some(last.incarnation);
+    while server.stats_of(SENDER).is_some_and(is_there) {
+        match mailbox.inbox.recv_timeout(Duration::from_millis(100)) {
+            Ok(repeat) if repeat.msg == last.msg => {
+                asker.answer_json(&repeat, &Answer::Complete)?;
+            }
+            Err(RecvTimeoutError::Disconnected) => break,
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 fn parse_question(mut question: &[u8]) -> Option<(Header, &[u8])> {
