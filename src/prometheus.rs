@@ -22,7 +22,7 @@
 //! The names of all metrics begin with `raft_cluster_`. The metrics of a peer carry the label
 //! `peer`, its pid, and disappear when the peer is removed from the configuration. The series for
 //! `last_heard` and `rtt` are absent until there is a measurement. `monitoring.md` in the book
-//! lists the metrics, along with alert rules and a complete HTTP server.
+//! lists the metrics, along with alert rules. The example `metrics` has a complete HTTP server.
 
 // We use `prometheus_client` because the Prometheus project maintains it, its collectors can export
 // counters that are kept elsewhere, and it needs no global registry.

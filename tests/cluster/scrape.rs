@@ -1,73 +1,89 @@
-//! The book's recipe for serving metrics.
+//! The example `metrics`.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
-use std::{fmt, io, thread};
+#[path = "../../examples/metrics.rs"]
+#[expect(dead_code, reason = "its `main` runs as a program")]
+mod recipe;
 
-use hyper::{Response, header::HeaderValue, server::conn::http1, service::service_fn};
-use hyper_util::rt::TokioIo;
-use raft_cluster::Monitor;
-use raft_cluster::prometheus::Collector;
-use raft_cluster::prometheus::prometheus_client::{encoding::prometheus_text, registry::Registry};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::{runtime, task::JoinSet, time};
+use std::io::{self, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 
-/// Serves the metrics at every path, until the process ends. Pass `server.monitor()`.
-fn serve_metrics(address: SocketAddr, monitor: Monitor) -> io::Result<()> {
-    let mut registry = Registry::default();
-    registry.register_collector(Box::new(Collector::new(monitor)));
-    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
-    let listener = runtime.block_on(TcpListener::bind(address))?;
-    thread::Builder::new().spawn(move || runtime.block_on(accept(listener, registry.into())))?;
-    Ok(())
+use harness::{BOUND, Process, command, example, free_address};
+
+use crate::support::{Cluster, ONE};
+
+const REQUEST: &[u8] = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n";
+
+/// Sends a request, and then closes this half of the connection, as `nc` does.
+fn request(address: SocketAddr) -> TcpStream {
+    let mut connection = TcpStream::connect(address).unwrap();
+    connection.write_all(REQUEST).unwrap();
+    connection.shutdown(Shutdown::Write).unwrap();
+    connection
 }
 
-async fn accept(listener: TcpListener, registry: Arc<Registry>) {
-    let mut connections = JoinSet::new();
-    loop {
-        if connections.len() == 16 {
-            connections.join_next().await;
-        }
-        let Ok((stream, _)) = listener.accept().await else {
-            time::sleep(Duration::from_millis(100)).await; // descriptors may have run out
-            continue;
-        };
-        connections.spawn(time::timeout(Duration::from_secs(10), answer(stream, registry.clone())));
-    }
-}
-
-async fn answer(stream: TcpStream, registry: Arc<Registry>) -> hyper::Result<()> {
-    let service = service_fn(|_| async {
-        let mut text = String::new();
-        prometheus_text::encode(&mut text, &registry)?;
-        let mut response = Response::new(text);
-        let content_type = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
-        response.headers_mut().insert("Content-Type", content_type);
-        Ok::<_, fmt::Error>(response)
-    });
-    http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await
+#[track_caller]
+fn assert_answered_once(connection: TcpStream) {
+    connection.set_read_timeout(Some(BOUND)).unwrap();
+    let response = io::read_to_string(connection).unwrap();
+    assert_eq!(response.matches("HTTP/1.").count(), 1, "{response}");
+    assert!(response.contains("raft_cluster_server_info{pid=\"1\""), "{response}");
 }
 
 #[test]
-fn the_recipe_of_the_book_answers_a_scrape_once() {
-    use std::fs;
-    use std::io::Write;
-    use std::net::TcpStream;
+fn the_program_answers_a_scrape() {
+    let address = free_address();
+    let program = Process::spawn(command(example("metrics")).arg(address.to_string()));
+    program.stdout.until("serving");
+    assert_answered_once(request(address));
+}
 
-    use crate::support::{Cluster, ONE};
-
-    let page = fs::read_to_string("docs/monitoring.md").unwrap();
-    let (_, rest) = page.split_once("```rust\n").unwrap();
-    let (recipe, _) = rest.split_once("```").unwrap();
-    assert!(include_str!("scrape.rs").contains(recipe), "the book has another recipe");
-
+#[tokio::test]
+async fn async_code_can_start_serving_before_the_server_starts() {
+    let address = free_address();
+    let metrics = recipe::serve_metrics(address).unwrap();
+    let early = request(address);
     let (_mailbox, server) = Cluster::simulated(1).start(ONE);
-    let address = harness::free_address();
-    serve_metrics(address, server.monitor()).unwrap();
-    let mut scrape = TcpStream::connect(address).unwrap();
-    scrape.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    let response = io::read_to_string(scrape).unwrap();
-    assert_eq!(response.matches("HTTP/1.").count(), 1, "{response}");
-    assert!(response.contains("raft_cluster_server_info{pid=\"1\""), "{response}");
+    metrics.send(server.monitor()).unwrap();
+    assert_answered_once(early);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_client_is_answered_although_it_closes_its_half_with_the_request() {
+    use rustix::net::{SendFlags, send};
+
+    let address = free_address();
+    let (_mailbox, server) = Cluster::simulated(1).start(ONE);
+    recipe::serve_metrics(address).unwrap().send(server.monitor()).unwrap();
+    let client = TcpStream::connect(address).unwrap();
+    // The answer to a later connection shows that the example waits for the request of this one.
+    assert_answered_once(request(address));
+    // With this flag, the request and the end of the stream travel in one packet.
+    send(&client, REQUEST, SendFlags::MORE).unwrap();
+    client.shutdown(Shutdown::Write).unwrap();
+    assert_answered_once(client);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_client_that_resets_its_connection_raises_no_sigpipe() {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::time::Duration;
+
+    // The handler would also see the signals of other tests, so this one needs its own process.
+    harness::with_system_faults(&[], || {
+        let was_raised = Arc::new(AtomicBool::new(false));
+        signal_hook::flag::register(signal_hook::consts::SIGPIPE, Arc::clone(&was_raised)).unwrap();
+        let address = free_address();
+        let metrics = recipe::serve_metrics(address).unwrap();
+        let impatient = request(address);
+        socket2::SockRef::from(&impatient).set_linger(Some(Duration::ZERO)).unwrap();
+        drop(impatient);
+
+        let (_mailbox, server) = Cluster::simulated(1).start(ONE);
+        metrics.send(server.monitor()).unwrap();
+        assert_answered_once(request(address));
+        assert!(!was_raised.load(Ordering::SeqCst));
+    });
 }
