@@ -24,9 +24,7 @@ use std::time::Duration;
 use std::{env, thread};
 
 use raft_cluster::crossbeam_channel::{bounded, select};
-use raft_cluster::{
-    BoxError, Config, Envelope, Mailbox, OnOutage, Pid, Sender, Server, skip_byte_order_mark,
-};
+use raft_cluster::{BoxError, Config, Envelope, Mailbox, OnOutage, Pid, Sender, Server};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
@@ -82,7 +80,8 @@ fn produce(outbox: &Sender<Envelope>) -> Result<Option<Vec<u8>>, BoxError> {
     loop {
         buffer.clear();
         input.read_until(b'\n', &mut buffer)?;
-        let line = skip_byte_order_mark(buffer.as_slice());
+        // Some editors begin a file with a byte order mark.
+        let line = buffer.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&buffer);
         if line.is_empty() {
             return Ok(None);
         }

@@ -17,7 +17,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, BufRead};
 use std::{env, thread};
 
-use raft_cluster::{BoxError, Config, Envelope, Job, JobError, Pid, skip_byte_order_mark};
+use raft_cluster::{BoxError, Config, Envelope, Job, JobError, Pid};
 
 const PARTS: [&str; 3] = ["to be or not to be\n", "that is the question\n", "to sleep to dream\n"];
 
@@ -48,7 +48,10 @@ fn count_words(config: &Config, pid: Pid, text: impl BufRead) -> Result<(), JobE
 fn count_locally(text: impl BufRead) -> Result<HashMap<String, u64>, BoxError> {
     let mut counts = HashMap::new();
     for line in text.lines() {
-        for word in skip_byte_order_mark(line?.as_str()).split_whitespace() {
+        let line = line?;
+        // Some editors begin a file with a byte order mark.
+        let line = line.strip_prefix('\u{feff}').unwrap_or(&line);
+        for word in line.split_whitespace() {
             *counts.entry(word.to_owned()).or_insert(0) += 1;
         }
     }
