@@ -36,8 +36,9 @@ pub(crate) struct Peers<P: Peer> {
     due: Vec<Time>,
     /// The index of each peer, sorted by pid.
     indices: Vec<(Pid, usize)>,
-    /// The links of removed peers, kept in case they are added again.
-    former: BTreeMap<Pid, P::Link>,
+    /// The links of removed peers, kept in case they are added again. They are boxed, because the
+    /// nodes of a map are often half empty.
+    former: BTreeMap<Pid, Box<P::Link>>,
 }
 
 impl<P: Peer> Peers<P> {
@@ -80,7 +81,7 @@ impl<P: Peer> Peers<P> {
     /// Adds a peer. If the same peer was removed earlier, its old link is resumed.
     pub(crate) fn add(&mut self, mut peer: P, now: Time) -> &mut P {
         if let Some(link) = self.former.remove(&peer.pid()) {
-            peer.revive(link, now);
+            peer.revive(*link, now);
         }
         let at = self.peers.len();
         self.peers.push(peer);
@@ -95,12 +96,12 @@ impl<P: Peer> Peers<P> {
         let Some(at) = self.position(pid) else { return };
         self.due.remove(at);
         let link = retire(self.peers.remove(at));
-        self.former.insert(pid, link);
+        self.former.insert(pid, Box::new(link));
         self.index_peers();
     }
 
     pub(crate) fn former_links(&self) -> impl Iterator<Item = &P::Link> {
-        self.former.values()
+        self.former.values().map(Box::as_ref)
     }
 
     pub(crate) fn was_removed(&self, pid: Pid) -> bool {

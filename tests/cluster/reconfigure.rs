@@ -139,3 +139,28 @@ fn an_invalid_change_is_rejected_and_changes_nothing() {
     assert!(keyed.to_string().contains(LOSSLESS_RESTART), "{keyed}");
     assert_eq!(server.peers(), [TWO]);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_removed_pid_keeps_only_the_memory_that_the_book_states() {
+    use raft_cluster::Pid;
+    use raft_cluster::testing::Network;
+
+    const PIDS: u32 = 2_000;
+    // This measures the whole process, so the test needs its own.
+    harness::with_system_faults(&[], || {
+        let with_peer = |pid| {
+            let config = Config::builder().server(ONE, "10.0.0.1:4001");
+            config.server(Pid::new(pid), "10.0.0.2:4001").build().unwrap()
+        };
+        let network = Network::new(1);
+        let (_mailbox, server) = network.start(&with_peer(0), ONE).unwrap();
+        let used_kib = || harness::status_field(std::process::id(), "RssAnon").unwrap();
+        let before = used_kib();
+        for pid in 2..2 + PIDS {
+            server.reconfigure(&with_peer(pid)).unwrap();
+        }
+        let each = (used_kib() - before) / PIDS as usize;
+        assert!(each < 9, "each removed pid keeps {each} KiB");
+    });
+}
