@@ -308,7 +308,7 @@ impl Countdown {
             Ending::Leave | Ending::Finish => Patience::UntilLost,
             _ if !may_acknowledge(link) => Patience::NoWait,
             _ if self.is_graceful() && link.streams().has_unacknowledged() => Patience::UntilLost,
-            // A mere goodbye must not use up the drain beside a peer that does not hear this server.
+            // A mere goodbye to a peer that does not hear this server must not use up the drain.
             _ if self.is_graceful() => Patience::UntilStuck,
             Ending::Drop => Patience::UntilStuck,
             Ending::Shutdown | Ending::Panic => Patience::Linger,

@@ -25,8 +25,10 @@ pub(crate) const LEAP_INTERVAL: Duration = Duration::from_millis(10);
 /// Returns a value that changes with the progress of a stream, but not with its leaps. It is good
 /// only for comparing. No window holds a whole leap of payloads, so progress cannot pass for one.
 pub(super) fn without_leaps(progress: Progress) -> Progress {
-    let reduce =
-        |sequence: Sequence| Sequence::FIRST.plus((sequence.to_wire() % LEAP as u64) as usize);
+    let reduce = |sequence: Sequence| {
+        // The remainder plus one is a valid sequence number, so the fallback is never used.
+        Sequence::from_wire(sequence.to_wire() % LEAP as u64 + 1).unwrap_or(sequence)
+    };
     let arrived = Position { sequence: reduce(progress.arrived.sequence), ..progress.arrived };
     Progress { next: reduce(progress.next), arrived, ..progress }
 }

@@ -47,8 +47,8 @@ const PROBATION: Duration = Duration::from_secs(60);
 /// How many changes per peer may return messages beyond the limits, until the application is within
 /// them again. This keeps a flapping peer from filling the memory.
 ///
-/// One restart makes up to four changes: the peer becomes unreachable, its inbox closes, the outboxes
-/// stop waiting, and its next process comes up.
+/// One restart makes up to four changes: the peer becomes unreachable, its inbox closes, the
+/// outboxes stop waiting, and its next process comes up.
 const CHANGES_PER_PEER: usize = 4;
 
 /// Sends the `Returned` events. The caller can give each a tag of the type `T`, to learn later

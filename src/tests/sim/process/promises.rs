@@ -71,8 +71,8 @@ impl Process {
         }
     }
 
-    /// Records the acknowledgements of a turn. If a peer has restarted or closed its inbox, the link
-    /// also reports the part of a batch that was acknowledged long ago, so those do not count.
+    /// Records the acknowledgements of a turn. If a peer has restarted or closed its inbox, the
+    /// link also reports the part of a batch that was acknowledged long ago, which does not count.
     pub(super) fn note_acknowledged(&mut self, acknowledged: &[Acknowledged], now: Time) {
         let arrived_at = self.pauses.last_awake(now.saturating_sub(NEWS_DELAY));
         for link in self.output.logic.iter().flat_map(Output::links) {
@@ -127,7 +127,7 @@ impl Process {
             // Only `finish` waits for a stopped peer.
             finishes || !peer.is_inbox_closed()
         } else {
-            // The tests in `endings.rs` check the attempt to connect to a peer that was never heard.
+            // The tests in `endings.rs` check the attempt to connect to an unknown peer.
             let lifecycle = link.lifecycle();
             let is_told = lifecycle.is_settled() && !lifecycle.awaits_successor(peer);
             let may_exit = !finishes || is_told || peer.process().is_none();
