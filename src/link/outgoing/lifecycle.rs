@@ -24,8 +24,13 @@ impl Lifecycle {
     ///
     /// It keeps the phase, because the peer may already have seen `Stopping`, for example. After a
     /// reset to `Running`, the peer could ignore this server's next goodbye as outdated.
+    ///
+    /// If this server has begun to end, the link goes on closing. `Resumed` would withdraw the
+    /// goodbye, although no message can follow.
     pub(super) fn resumed(self) -> Self {
-        Self { state: LinkState::Resumed, phase: self.phase, ..Self::OPEN }
+        let has_left = self.phase != Phase::Running;
+        let state = if has_left { LinkState::Closing } else { LinkState::Resumed };
+        Self { state, phase: self.phase, ..Self::OPEN }
     }
 
     pub(super) fn is_open(self) -> bool {

@@ -45,6 +45,16 @@ fn removed_peer_keeps_no_memory_for_the_payloads_that_waited() {
 }
 
 #[test]
+fn peer_that_is_added_again_is_not_told_that_a_finished_server_is_back() {
+    let mut outgoing = connected();
+    outgoing.say_goodbye(Phase::Finished);
+    outgoing.retire(at(3));
+    outgoing.revive(at(10));
+    let header = outgoing.poll_transmit(at(11)).unwrap().header;
+    assert_eq!((header.phase, header.resumed), (Phase::Finished, false));
+}
+
+#[test]
 fn peer_that_is_added_again_continues_after_the_goodbye() {
     let mut outgoing = connected();
     outgoing.push(pair(), MAILBOX, None, at(0));
