@@ -1,4 +1,9 @@
 //! Decides whether the output thread polls for work before it sleeps.
+//!
+//! Only trying shows whether polling pays, because it shortens the very waits that it depends on.
+//! So the thread keeps an account. Work that arrives while it polls has saved a wake-up, and any
+//! other poll has wasted its whole time. That includes a poll whose yield gave the core away for a
+//! time slice. The thread polls only while the waste, less the savings, is a small share of its time.
 
 use std::thread;
 use std::time::Duration;
@@ -10,39 +15,41 @@ use crate::time::Time;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BusyPoll {
-    /// The output thread polls for up to 150 µs before it sleeps, if more work is likely to arrive
-    /// that soon. It expects so if its previous wait was shorter than 150 µs. It does not poll
-    /// while the machine is busy.
+    /// The output thread polls for up to 250 µs before it sleeps, as long as more work usually
+    /// arrives that soon. If it does not, or if the machine is busy, the thread spends less than 1 %
+    /// of its time on further tries.
     #[default]
     Adaptive,
     /// The threads sleep as soon as there is no work.
     Never,
 }
 
-/// How long a thread polls for work before it sleeps. The answer to a message often arrives within
-/// this time, and waking a thread takes longer than polling.
-const POLL_TIME: Duration = Duration::from_micros(150);
+/// How long a thread polls for work before it sleeps.
+const POLL_TIME: Duration = Duration::from_micros(250);
 
-/// If `thread::yield_now` takes longer than this, the machine is busy, and polling would only waste
-/// CPU time.
-const SLOW_YIELD: Duration = Duration::from_micros(150);
+/// Polling cannot shorten a wait of this length to [`POLL_TIME`], so none follows it.
+const LONG_WAIT: Duration = Duration::from_micros(600);
 
-/// How long busy polling stays off after a slow `thread::yield_now` has shown that other threads
-/// need the processor.
-const COOLDOWN: Duration = Duration::from_millis(500);
+/// What it costs to wake a thread.
+const WAKE_UP: Duration = Duration::from_micros(20);
 
-/// Decides whether the idle output thread polls for work or goes to sleep. While the thread polls,
-/// it yields the processor after each attempt, so that other threads can run.
+/// Polling may waste one in this many parts of the time.
+const PARTS: u32 = 128;
+
+/// How much waste the account can absorb at once, so that a hiccup of the machine does not stop the
+/// polling. No single poll is charged more, even if the process was suspended in it.
+const RESERVE: Duration = Duration::from_millis(5);
+
+/// While the thread polls, it yields the processor after each attempt, so that other threads can run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Poller {
     mode: BusyPoll,
     /// When the thread ran out of work.
     since: Option<Time>,
-    yielded_at: Option<Time>,
-    /// Whether work arrived within `POLL_TIME` the last time the thread was idle. If it did,
-    /// polling is likely to pay off again.
-    is_worthwhile: bool,
-    cooldown_until: Time,
+    is_polling: bool,
+    was_wait_short: bool,
+    /// The account, as the time from which the thread may poll. A time in the past is a credit.
+    pauses_until: Time,
 }
 
 impl Poller {
@@ -50,42 +57,45 @@ impl Poller {
         Self {
             mode,
             since: None,
-            yielded_at: None,
-            is_worthwhile: false,
-            cooldown_until: Time::START,
+            is_polling: false,
+            was_wait_short: false,
+            pauses_until: Time::START,
         }
     }
 
     /// Records that the thread has found work.
     pub(crate) fn on_work(&mut self, now: Time) {
-        self.yielded_at = None;
         if let Some(since) = self.since.take() {
-            self.is_worthwhile = now < since + POLL_TIME;
+            self.was_wait_short = now - since < LONG_WAIT;
+            self.end_poll(now - since, now);
         }
     }
 
-    /// Decides what the thread does when it has found no work. If the thread should keep polling,
-    /// this method yields the processor and returns `true`. If the thread should sleep, it returns
-    /// `false`.
+    /// Decides what the thread does when it has found no work. If it should keep polling, this
+    /// method yields the processor and returns `true`.
     pub(crate) fn stays_awake(&mut self, now: Time) -> bool {
-        let awake = match self.mode {
-            BusyPoll::Adaptive => self.should_poll(now),
-            BusyPoll::Never => false,
-        };
-        if awake {
-            self.yielded_at = Some(now);
+        let waited = now - *self.since.get_or_insert(now);
+        let may_poll = self.mode == BusyPoll::Adaptive && now >= self.pauses_until;
+        if may_poll && self.was_wait_short && waited < POLL_TIME {
+            self.is_polling = true;
             thread::yield_now();
+        } else {
+            self.end_poll(waited, now);
         }
-        awake
+        self.is_polling
     }
 
-    fn should_poll(&mut self, now: Time) -> bool {
-        let yielded_at = self.yielded_at.take();
-        if yielded_at.is_some_and(|yielded_at| now > yielded_at + SLOW_YIELD) {
-            self.cooldown_until = now + COOLDOWN;
+    fn end_poll(&mut self, lasted: Duration, now: Time) {
+        if !self.is_polling {
+            return;
         }
-        let since = *self.since.get_or_insert(now);
-        self.is_worthwhile && now < since + POLL_TIME && now >= self.cooldown_until
+        self.is_polling = false;
+        let account = self.pauses_until.max(now.saturating_sub(RESERVE * PARTS));
+        self.pauses_until = if lasted < POLL_TIME {
+            account.saturating_sub(WAKE_UP * PARTS)
+        } else {
+            account + lasted.min(RESERVE) * PARTS
+        };
     }
 }
 
@@ -93,56 +103,76 @@ impl Poller {
 mod tests {
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
+    const YIELD: Duration = Duration::from_micros(10);
+    const TIME_SLICE: Duration = Duration::from_millis(3);
+
     fn micros(number: u64) -> Duration {
         Duration::from_micros(number)
     }
 
-    fn at(number: u64) -> Time {
-        Time::after_start(micros(number))
+    struct Thread {
+        poller: Poller,
+        now: Time,
     }
 
-    /// Returns how long a thread stays awake if it runs out of work at `from` and then polls every
-    /// `step`.
-    fn awake_for(poller: &mut Poller, from: Time, step: Duration) -> Duration {
-        let mut now = from;
-        while poller.stays_awake(now) {
-            now += step;
+    impl Thread {
+        fn new(mode: BusyPoll) -> Self {
+            Self { poller: Poller::new(mode), now: Time::after_start(SECOND) }
         }
-        assert!(!poller.stays_awake(now + micros(1)), "the thread sleeps until there is work");
-        now - from
-    }
 
-    #[test]
-    fn a_thread_polls_if_its_last_work_arrived_soon() {
-        let mut poller = Poller::new(BusyPoll::Adaptive);
-        assert_eq!(awake_for(&mut poller, at(0), micros(10)), micros(0));
-        poller.on_work(at(0) + POLL_TIME - micros(1));
-        assert_eq!(awake_for(&mut poller, at(210), micros(10)), POLL_TIME);
-        poller.on_work(at(210) + POLL_TIME);
-        assert_eq!(awake_for(&mut poller, at(1_010), micros(10)), micros(0));
-    }
-
-    #[test]
-    fn a_thread_does_not_poll_on_a_busy_machine() {
-        let mut poller = Poller::new(BusyPoll::Adaptive);
-        let mut run_out_at = |from: Time, step| {
-            poller.on_work(from);
-            poller.stays_awake(from);
-            poller.on_work(from + micros(1));
-            awake_for(&mut poller, from + micros(2), step)
-        };
-        assert_eq!(run_out_at(at(0), SLOW_YIELD), SLOW_YIELD, "a yield may take this long");
-        assert_eq!(run_out_at(at(500), SLOW_YIELD + micros(1)), SLOW_YIELD + micros(1));
-        assert_eq!(run_out_at(at(1_000), micros(10)), micros(0));
-        assert_eq!(run_out_at(at(1_000) + COOLDOWN, micros(10)), POLL_TIME);
-    }
-
-    #[test]
-    fn polling_can_be_switched_off() {
-        let mut sleeping = Poller::new(BusyPoll::Never);
-        for now in (0..1_000).map(at) {
-            sleeping.on_work(now);
-            assert!(!sleeping.stays_awake(now));
+        /// Waits for work that takes `awake` to arrive if the thread polls, and otherwise `asleep`.
+        /// Returns for how long the thread has polled.
+        fn wait(&mut self, awake: Duration, asleep: Duration, each_yield: Duration) -> Duration {
+            let began = self.now;
+            while self.now - began < awake && self.poller.stays_awake(self.now) {
+                self.now += each_yield;
+            }
+            let polled = self.now - began;
+            if polled < awake {
+                self.now = self.now.max(began + asleep);
+            }
+            self.poller.on_work(self.now);
+            polled
         }
+
+        /// Repeats such a wait for ten seconds, and returns the share of the time spent polling.
+        fn share(&mut self, awake: Duration, asleep: Duration, each_yield: Duration) -> f64 {
+            let began = self.now;
+            let mut polled = Duration::ZERO;
+            while self.now - began < SECOND * 10 {
+                polled += self.wait(awake, asleep, each_yield);
+            }
+            polled.div_duration_f64(self.now - began)
+        }
+    }
+
+    #[test]
+    fn polling_starts_even_if_a_sleeping_thread_waits_longer_than_it_would_poll() {
+        assert!(Thread::new(BusyPoll::Adaptive).share(micros(140), micros(350), YIELD) > 0.99);
+    }
+
+    #[test]
+    fn one_slow_yield_does_not_stop_the_polling() {
+        let mut thread = Thread::new(BusyPoll::Adaptive);
+        thread.share(micros(140), micros(350), YIELD);
+        assert_eq!(thread.wait(micros(140), micros(350), micros(500)), micros(500));
+        assert_eq!(thread.wait(micros(140), micros(350), YIELD), micros(140));
+    }
+
+    #[test]
+    fn polling_in_vain_or_on_a_busy_machine_takes_little_time_and_resumes_when_it_pays() {
+        for (gap, each_yield) in [(micros(330), YIELD), (micros(100), TIME_SLICE)] {
+            let mut thread = Thread::new(BusyPoll::Adaptive);
+            let share = thread.share(gap, gap, each_yield);
+            assert!(share > 0.0 && share < 0.01, "{share}");
+            assert!(thread.share(micros(140), micros(350), YIELD) > 0.9);
+        }
+    }
+
+    #[test]
+    fn a_thread_with_rare_work_or_without_the_option_never_polls() {
+        assert_eq!(Thread::new(BusyPoll::Adaptive).share(LONG_WAIT, LONG_WAIT, YIELD), 0.0);
+        assert_eq!(Thread::new(BusyPoll::Never).share(micros(50), micros(50), YIELD), 0.0);
     }
 }
