@@ -32,6 +32,7 @@ use crate::server::{Mailbox, Server};
 use crate::spawn::spawn;
 use crate::time::Time;
 use crate::trace::{Scope, warn_loudly};
+use crate::wait;
 
 /// How many messages one iteration of the relay's loop sends at most, so that a closure that keeps
 /// sending cannot starve receiving and the control messages.
@@ -91,7 +92,7 @@ impl Handle {
     /// Blocks until all servers are ready, so that the closure can be called. Returns `false` if
     /// the job fails first.
     pub(super) fn await_beginning(&self) -> bool {
-        self.beginning.recv().is_ok()
+        wait::recv(&self.beginning).is_ok()
     }
 
     /// Reports the result of the closure, and blocks until the job has ended.

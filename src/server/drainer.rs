@@ -8,6 +8,7 @@ use crossbeam_channel::{Sender, bounded};
 
 use crate::server::outboxes::Outboxes;
 use crate::threads::request::Request;
+use crate::wait;
 
 /// Lets another thread begin a graceful stop, usually one that waits for a signal.
 /// [`Server::drainer`](crate::Server::drainer) returns one.
@@ -60,7 +61,7 @@ impl Drainer {
             let (done, completion) = bounded(0);
             if self.requests.send(Request::Drain { timeout, placeholder, done }).is_ok() {
                 // Nothing is sent on this channel. Its disconnection is the signal.
-                let _ = completion.recv();
+                let _ = wait::recv(&completion);
             }
         });
     }

@@ -9,6 +9,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use crate::id::Pid;
 use crate::threads::flush::{FinalResults, FlushError, FlushRequest};
 use crate::threads::request::Request;
+use crate::wait;
 
 /// How long after its timeout a caller gives up by itself. The output thread normally answers at
 /// the timeout, and names the cause, but a `tracing` subscriber can block that thread.
@@ -113,7 +114,7 @@ impl PendingFlush {
     /// Blocks until the output thread answers or drops the request, or is overdue.
     fn wait(&self) -> Result<(), FlushError> {
         let pid = self.pid;
-        match self.result.recv_timeout(self.max_wait) {
+        match wait::recv_timeout(&self.result, self.max_wait) {
             Ok(result) => result,
             Err(RecvTimeoutError::Disconnected) => self.final_results.result(pid),
             Err(RecvTimeoutError::Timeout) => {

@@ -20,6 +20,7 @@ use crate::threads::output::PeerSender;
 use crate::threads::shared::Shared;
 use crate::trace::{Scope, log};
 use crate::transport::Dialer;
+use crate::wait;
 
 /// The changes that a [reconfiguration](crate::Server::reconfigure) made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -218,7 +219,7 @@ impl Membership {
         let change =
             Change { removed: changes.removed.clone(), senders, receivers, rerouted, keys, done };
         let applied = match self.changes.send(change) {
-            Ok(()) => is_done.recv().is_ok(),
+            Ok(()) => wait::recv(&is_done).is_ok(),
             Err(_) => false,
         };
         if !applied {
