@@ -3,11 +3,11 @@
 use std::thread;
 
 use harness::BOUND;
-use raft_cluster::{Config, Envelope, Event, NoAnswer, ReconfigureError, ReturnReason};
+use raft_cluster::{Config, Envelope, Event, Loss, NoAnswer, ReconfigureError, ReturnReason};
 
 use crate::support::{
     Cluster, ONE, THREE, TWO, await_event, await_returned, builder, finish, receive, shut_down,
-    start, until_end,
+    shut_down_allowing, start, until_end,
 };
 
 #[test]
@@ -90,7 +90,7 @@ fn adding_a_removed_peer_again_reports_no_restart() {
     );
     finish(server_one);
     // A removal does not wait for acknowledgements, so a message may have arrived and also returned.
-    shut_down(server_two);
+    shut_down_allowing(server_two, |loss| matches!(loss, Loss::Returned { .. }));
 }
 
 #[test]
