@@ -54,9 +54,11 @@ impl Asker {
     /// let replicas = [Pid::new(2), Pid::new(3), Pid::new(4)];
     /// for &pid in &replicas[1..] {
     ///     let (mailbox, server) = Server::start(&config, pid)?;
+    ///     let asker = server.asker();
     ///     thread::spawn(move || {
-    ///         for question in &mailbox.inbox {
-    ///             server.asker().answer(&question, "yes").expect("the answer is small");
+    ///         let _server = server;
+    ///         for question in mailbox.inbox {
+    ///             asker.answer(&question, "yes").expect("the answer is small");
     ///         }
     ///     });
     /// }

@@ -13,6 +13,10 @@ use crate::message::Envelope;
 /// answers, however large they are. Calls of `ask` do not count, because threads limit their number.
 pub(super) const MAX_UNDER_WAY: usize = 256;
 
+/// How many questions to one peer may wait in the outbox. It is low because a question keeps its
+/// place and its message there even if its call has ended.
+const MAX_IN_OUTBOX: usize = 64;
+
 #[derive(Default)]
 pub(super) struct Peer {
     /// The peer's current process, or `None` if the peer is not up.
@@ -51,6 +55,22 @@ pub(super) struct OpenQuestions {
     under_way: usize,
     /// `None` until the first question.
     outbox: Option<Sender<Envelope>>,
+    /// How many questions the outbox may hold.
+    capacity: usize,
+}
+
+/// A question for which its outbox has space.
+#[must_use]
+pub(super) struct Admitted {
+    outbox: Sender<Envelope>,
+    question: Envelope,
+}
+
+impl Admitted {
+    pub(super) fn send(self) {
+        // This fails only if the server is ending or has failed, which is about to end all calls.
+        let _ = self.outbox.send(self.question);
+    }
 }
 
 /// The order of the held questions. Those of `ask` go first, because the limit does not hold them.
@@ -82,11 +102,13 @@ impl OpenQuestions {
         self.by_number.is_empty()
     }
 
-    pub(super) fn open_outbox(&mut self, open: impl FnOnce() -> Sender<Envelope>) {
+    pub(super) fn open_outbox(&mut self, capacity: usize, open: impl FnOnce() -> Sender<Envelope>) {
         self.outbox.get_or_insert_with(open);
+        // Nobody blocks in this outbox, so it needs space for at least one question.
+        self.capacity = capacity.clamp(1, MAX_IN_OUTBOX);
     }
 
-    /// Opens a question. Returns whether to [`send`](Self::send) it now, and otherwise holds it.
+    /// Opens a question. Returns whether to [`admit`](Self::admit) it now, and otherwise holds it.
     pub(super) fn insert(&mut self, number: u32, call: CallId) -> bool {
         self.by_number.insert(number, call);
         let turn = Turn::of(call);
@@ -106,7 +128,7 @@ impl OpenQuestions {
         }
     }
 
-    /// Returns the next held question, if there is space to [`send`](Self::send) it now.
+    /// Returns the next held question, if there is space to [`admit`](Self::admit) it now.
     pub(super) fn poll_held(&mut self) -> Option<CallId> {
         let (&turn, &set) =
             self.held.first_key_value().filter(|(turn, _)| self.has_space(**turn))?;
@@ -115,15 +137,12 @@ impl OpenQuestions {
     }
 
     fn has_space(&self, turn: Turn) -> bool {
-        let is_full = self.outbox.as_ref().is_none_or(Sender::is_full);
+        let is_full = self.outbox.as_ref().is_none_or(|outbox| outbox.len() >= self.capacity);
         !is_full && (!turn.is_limited || self.under_way < MAX_UNDER_WAY)
     }
 
-    pub(super) fn send(&mut self, call: CallId, question: Envelope) {
+    pub(super) fn admit(&mut self, call: CallId, question: Envelope) -> Option<Admitted> {
         self.under_way += usize::from(call.set.is_some());
-        if let Some(outbox) = &self.outbox {
-            // This fails only if the server is ending or has failed, which is about to end all calls.
-            let _ = outbox.try_send(question);
-        }
+        Some(Admitted { outbox: self.outbox.clone()?, question })
     }
 }

@@ -19,13 +19,14 @@ use super::call::{Attempt, Call, CallId, CallResult, Choice, SetId};
 use super::deadline::QuestionId;
 #[cfg(test)]
 use super::inspect::Passed;
-use super::peer::Peer;
+use super::peer::{Admitted, Peer};
 use super::refusal::{self, Meaning};
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
-use crate::message::{Envelope, Recipient};
+use crate::message::{Delivery, Envelope, Recipient};
 use crate::no_answer::NoAnswer;
 use crate::threads::request::Request;
+use crate::threads::shared::ServerOptions;
 use crate::time::Time;
 
 /// The step from the number of one question to that of the next. An application can overwrite the
@@ -62,7 +63,9 @@ pub(crate) struct Table {
     own: Pid,
     /// The largest question that this server sends, in bytes.
     max_message: u32,
-    pub(super) calls: BTreeMap<CallId, Call>,
+    /// The capacity of the mailbox's outbox.
+    outbox_capacity: usize,
+    pub(super) calls: BTreeMap<CallId, Box<Call>>,
     peers: BTreeMap<Pid, Peer>,
     /// The calls for which no candidate reads questions.
     waiting: BTreeSet<CallId>,
@@ -82,7 +85,7 @@ pub(crate) struct Table {
     pub(super) next_number: u32,
     end: Option<End>,
     /// The calls that have ended since the table was locked. An abandoned one has no result.
-    pub(super) ended: Vec<(Call, Option<CallResult>)>,
+    pub(super) ended: Vec<(Box<Call>, Option<CallResult>)>,
     /// A log of what has happened to the questions, for the simulation.
     #[cfg(test)]
     pub(super) passed: Vec<Passed>,
@@ -91,17 +94,16 @@ pub(crate) struct Table {
 // What the application does.
 impl Table {
     pub(crate) fn new(
-        own: Pid,
-        peers: &[Pid],
-        max_message: u32,
+        options: &ServerOptions,
         requests: Sender<Request>,
         open_outbox: impl Fn(Pid) -> Sender<Envelope> + Send + 'static,
     ) -> Self {
         Self {
-            own,
-            max_message,
+            own: options.own,
+            max_message: options.limits.max_message,
+            outbox_capacity: options.outbox_capacity,
             calls: BTreeMap::new(),
-            peers: peers.iter().map(|pid| (*pid, Peer::default())).collect(),
+            peers: options.peers.iter().map(|pid| (*pid, Peer::default())).collect(),
             waiting: BTreeSet::new(),
             waits_for_peers: true,
             sets: BTreeSet::new(),
@@ -139,18 +141,22 @@ impl Table {
         }
     }
 
-    pub(super) fn start(&mut self, set: Option<SetId>, call: Call) -> CallId {
+    /// Starts a call. Returns its question too, if that can be sent at once.
+    pub(super) fn start(
+        &mut self,
+        set: Option<SetId>,
+        call: Box<Call>,
+    ) -> (CallId, Option<Admitted>) {
         let id = CallId { set, serial: self.take_serial() };
         if let Some(set) = set {
             if !self.sets.contains(&set) {
                 self.ended.push((call, None));
-                return id;
+                return (id, None);
             }
             self.set_timeout(id, call.times_out_at);
         }
         self.calls.insert(id, call);
-        self.route(id);
-        id
+        (id, self.choose(id))
     }
 
     fn take_serial(&mut self) -> u64 {
@@ -282,7 +288,9 @@ impl Table {
     }
 
     /// Passes an answer to its call. Drops the answer if the question is no longer open.
-    pub(crate) fn answer(&mut self, answer: Envelope) {
+    pub(crate) fn answer(&mut self, mut answer: Envelope) {
+        // The sender's options must not apply if the application forwards the answer.
+        answer.delivery = Delivery::NONE;
         #[cfg(test)]
         self.passed.push(Passed::Answer(answer.clone()));
         let pid = answer.from;
@@ -366,15 +374,21 @@ impl Table {
 
 // How a call goes from one state to the next.
 impl Table {
-    /// Lets a call without an attempt ask a candidate, wait for one, or fail.
     fn route(&mut self, id: CallId) {
-        let Some(call) = self.calls.get(&id) else { return };
+        if let Some(question) = self.choose(id) {
+            question.send();
+        }
+    }
+
+    /// Lets a call without an attempt ask a candidate, wait for one, or fail.
+    fn choose(&mut self, id: CallId) -> Option<Admitted> {
+        let call = self.calls.get(&id)?;
         let choice = match self.end {
             Some(cause) => Choice::Fail(cause.error(false)),
             None => call.choose(self.own, &self.peers),
         };
         match choice {
-            Choice::Ask { peer, process } => self.begin_attempt(id, peer, process),
+            Choice::Ask { peer, process } => return self.begin_attempt(id, peer, process),
             Choice::Wait if self.waits_for_peers => {
                 self.waiting.insert(id);
             }
@@ -385,6 +399,7 @@ impl Table {
             }
             Choice::Fail(error) => self.close(id, Some(Err(error))),
         }
+        None
     }
 
     fn route_waiting(&mut self) {
@@ -393,10 +408,9 @@ impl Table {
         }
     }
 
-    fn begin_attempt(&mut self, id: CallId, pid: Pid, process: Incarnation) {
-        let (Some(call), Some(peer)) = (self.calls.get_mut(&id), self.peers.get_mut(&pid)) else {
-            return;
-        };
+    fn begin_attempt(&mut self, id: CallId, pid: Pid, process: Incarnation) -> Option<Admitted> {
+        let call = self.calls.get_mut(&id)?;
+        let peer = self.peers.get_mut(&pid)?;
         // The numbers wrap around, and a call with a long timeout may still hold the next one.
         let number = loop {
             let number = self.next_number;
@@ -409,10 +423,9 @@ impl Table {
         call.begin(attempt);
         #[cfg(test)]
         self.passed.push(Passed::Asked(call.question(attempt)));
-        peer.open.open_outbox(|| (self.open_outbox)(pid));
-        if peer.open.insert(number, id) {
-            peer.open.send(id, call.question(attempt));
-        }
+        peer.open.open_outbox(self.outbox_capacity, || (self.open_outbox)(pid));
+        let may_send = peer.open.insert(number, id);
+        if may_send { peer.open.admit(id, call.question(attempt)) } else { None }
     }
 
     /// Puts the held questions to a peer into its outbox, as far as there is space.
@@ -421,7 +434,9 @@ impl Table {
         while let Some(id) = peer.open.poll_held() {
             let Some(call) = self.calls.get(&id) else { continue };
             let Some(attempt) = call.attempt else { continue };
-            peer.open.send(id, call.question(attempt));
+            if let Some(question) = peer.open.admit(id, call.question(attempt)) {
+                question.send();
+            }
         }
     }
 
@@ -447,8 +462,8 @@ impl Table {
 
     /// Ends a call with this error, unless another process could still take its question.
     fn fail(&mut self, id: CallId, attempt: Attempt, error: NoAnswer) {
-        let is_too_large = |call: &Call| call.msg.len() > self.max_message as usize;
-        if error.may_have_run() || self.calls.get(&id).is_some_and(is_too_large) {
+        let limit = self.max_message as usize;
+        if error.may_have_run() || self.calls.get(&id).is_some_and(|call| call.msg.len() > limit) {
             self.close(id, Some(Err(error)));
         } else {
             self.skip(id, attempt, Some(error));

@@ -7,8 +7,9 @@ use super::*;
 use crate::event::ReturnReason;
 use crate::id::Incarnation;
 use crate::no_answer::NoAnswer;
-use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
+use crate::tests::fixtures::{PEER, VirtualClock, at, ms, options, process};
 use crate::threads::request::Request;
+use crate::threads::shared::ServerOptions;
 
 const OTHER: Pid = Pid::new(3);
 const FIRST: Incarnation = Incarnation::of(process(1));
@@ -27,9 +28,10 @@ struct Bench {
 impl Bench {
     fn new() -> Self {
         let clock = VirtualClock::new(at(0));
-        let (sender, outbox) = bounded(2);
+        let (sender, outbox) = unbounded();
         let (wake, requests) = unbounded();
-        let table = Table::new(OWN, &[PEER, OTHER], 1_000, wake, move |_| sender.clone());
+        let options = ServerOptions { peers: vec![PEER, OTHER], outbox_capacity: 2, ..options() };
+        let table = Table::new(&options, wake, move |_| sender.clone());
         let questions = Questions::new(table, Arc::new(clock.clone()), Arc::default());
         let bench = Self { questions, clock, outbox, requests };
         bench.bring_up(PEER, FIRST);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
@@ -11,7 +11,7 @@ use crate::server::{Asker, Caller, Results};
 use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::message::QuestionId;
 use crate::tests::sim::plan::NEVER;
-use crate::threads::questions::Questions;
+use crate::threads::shared::Shared;
 use crate::time::Time;
 
 /// The questions that the application asks, and those that it must answer.
@@ -85,6 +85,8 @@ pub(super) struct Attempt {
 pub(super) struct Taps {
     opened: Receiver<Tap>,
     open: Vec<Tap>,
+    /// How many questions a real outbox may hold.
+    capacity: usize,
 }
 
 pub(super) struct Tap {
@@ -93,20 +95,20 @@ pub(super) struct Tap {
 }
 
 impl Taps {
-    pub(super) fn install(questions: &Questions) -> Self {
+    pub(super) fn install(shared: &Shared) -> Self {
         let (announce, opened) = unbounded();
-        questions.lock().wrap_outboxes(move |outbox| {
-            let (tap, questions) = bounded(outbox.capacity().unwrap());
+        shared.questions.lock().wrap_outboxes(move |outbox| {
+            let (tap, questions) = unbounded();
             announce.send(Tap { questions, outbox }).unwrap();
             tap
         });
-        Self { opened, open: Vec::new() }
+        Self { opened, open: Vec::new(), capacity: shared.options.outbox_capacity.max(1) }
     }
 
     /// Returns a question for whose outbox there is space.
     pub(super) fn poll(&mut self) -> Option<(Envelope, Sender<Envelope>)> {
         self.open.extend(self.opened.try_iter());
-        let mut taps = self.open.iter().filter(|tap| !tap.outbox.is_full());
+        let mut taps = self.open.iter().filter(|tap| tap.outbox.len() < self.capacity);
         taps.find_map(|tap| Some((tap.questions.try_recv().ok()?, tap.outbox.clone())))
     }
 }

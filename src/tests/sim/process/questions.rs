@@ -62,7 +62,7 @@ impl Process {
         if renews && !leaves {
             self.app.asking.asker = Some(fixtures::asker(&self.shared, &self.outboxes));
             self.app.asking.set = None;
-            self.app.asking.taps.get_or_insert_with(|| Taps::install(&self.shared.questions));
+            self.app.asking.taps.get_or_insert_with(|| Taps::install(&self.shared));
             self.app.asking.askers += 1;
             self.wake_both();
         }
