@@ -1,20 +1,50 @@
-//! `raft-cluster` with its default options.
+//! `raft-cluster`.
 
 use std::thread;
 
 use anyhow::Result;
+use crossbeam_channel::{never, select};
 use lab::BOUND;
 use lab::servers::{ONE, Servers, TWO};
+use raft_cluster::{Asker, BusyPoll};
+use serde::{Deserialize, Serialize};
 
 use crate::load::{Load, REQUEST};
 
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Settings {
+    pub calls: Calls,
+    pub has_keys: bool,
+    pub polls: bool,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub enum Calls {
+    /// Each open call has a thread that blocks in `ask`.
+    Ask,
+    /// One thread keeps all calls open, with a `Caller`.
+    Caller,
+}
+
+impl Settings {
+    pub const ASK: Self = Self { calls: Calls::Ask, has_keys: false, polls: true };
+    pub const CALLER: Self = Self { calls: Calls::Caller, ..Self::ASK };
+}
+
 /// Returns the calls per second. The service runs until the process ends.
-pub fn measure(servers: &Servers, load: Load) -> Result<f64> {
-    let (_mailbox, client) = servers.start(ONE)?;
-    let (mailbox, service) = servers.start(TWO)?;
+pub fn measure(settings: Settings, load: Load) -> Result<f64> {
+    let mut servers = Servers::on_loopback(2);
+    if settings.has_keys {
+        servers = servers.with_keys();
+    }
+    let busy_poll = if settings.polls { BusyPoll::default() } else { BusyPoll::Never };
+    let (_mailbox, client) = servers.start_with(ONE, |builder| builder.busy_poll(busy_poll))?;
+    let (mailbox, service) = servers.start_with(TWO, |builder| builder.busy_poll(busy_poll))?;
     thread::spawn(move || {
         let asker = service.asker();
-        for question in &mailbox.inbox {
+        let nothing = never::<()>();
+        loop {
+            let question = mailbox.inbox.try_recv().or_else(|_| select! { recv(mailbox.inbox) -> it => it, recv(nothing) -> _ => unreachable!() }).unwrap();
             asker.answer(&question, question.msg.clone()).expect("the answer fits");
         }
     });
@@ -22,6 +52,13 @@ pub fn measure(servers: &Servers, load: Load) -> Result<f64> {
     let asker = client.asker();
     // Waits for the connections.
     asker.ask(TWO, REQUEST, BOUND)?;
+    match settings.calls {
+        Calls::Ask => ask_from_threads(&asker, load),
+        Calls::Caller => call_from_one_thread(&asker, load),
+    }
+}
+
+fn ask_from_threads(asker: &Asker, load: Load) -> Result<f64> {
     load.run_on_threads(|mut tally| {
         loop {
             let answer = asker.ask(TWO, REQUEST, BOUND)?;
@@ -30,4 +67,23 @@ pub fn measure(servers: &Servers, load: Load) -> Result<f64> {
             }
         }
     })
+}
+
+fn call_from_one_thread(asker: &Asker, load: Load) -> Result<f64> {
+    let (caller, results) = asker.calls();
+    let mut tallies = load.begin();
+    for key in 0..tallies.len() {
+        caller.start(key, &[TWO], REQUEST, BOUND);
+    }
+    let mut totals = Vec::new();
+    for (key, answer) in results {
+        match tallies[key].record(&answer?.msg) {
+            None => caller.start(key, &[TWO], REQUEST, BOUND),
+            Some(calls) => totals.push(calls),
+        }
+        if totals.len() == tallies.len() {
+            break;
+        }
+    }
+    Ok(load.per_second(totals.iter().sum()))
 }

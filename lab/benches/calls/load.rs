@@ -1,8 +1,8 @@
 //! The work of the callers, which is the same for all contenders.
 
 use std::ops::Range;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{hint, thread};
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -18,10 +18,24 @@ const WARM_UP: Duration = Duration::from_millis(150);
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Load {
     pub callers: usize,
+    /// How many other threads compute meanwhile, for each core.
+    pub busy_threads_per_core: usize,
     pub duration: Duration,
 }
 
 impl Load {
+    /// Starts the other threads, which run until the process ends.
+    pub fn keep_cores_busy(self) -> Result<()> {
+        for _ in 0..thread::available_parallelism()?.get() * self.busy_threads_per_core {
+            thread::spawn(|| {
+                loop {
+                    hint::spin_loop();
+                }
+            });
+        }
+        Ok(())
+    }
+
     /// Begins the warm-up, and returns a tally for each caller.
     pub fn begin(self) -> Vec<Tally> {
         let start = Instant::now() + WARM_UP;

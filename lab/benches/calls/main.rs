@@ -1,4 +1,4 @@
-//! Compares the calls per second of `Asker::ask` with those of tonic and tarpc.
+//! Compares the calls per second of `Asker::ask` and `Caller` with those of tonic and tarpc.
 //!
 //! A service returns each request of 64 B as its response. Client and service run in one process,
 //! and use TCP on loopback. The contenders take short turns in random order, each in a new process.
@@ -14,19 +14,44 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 use lab::allocator;
-use lab::servers::Servers;
 use lab::table::{Sample, Table};
 use lab::worker::{self, Worker};
 use serde::{Deserialize, Serialize};
 
+use ask::Settings;
 use load::Load;
 use rival::Callers;
 
-const ROWS: [(&str, usize); 3] = [("1 caller", 1), ("16 callers", 16), ("256 callers", 256)];
+/// The name of each row, its open calls, and its busy threads per core.
+const ROWS: [(&str, usize, usize); 5] = [
+    ("1 open call", 1, 0),
+    ("16 open calls", 16, 0),
+    ("256 open calls", 256, 0),
+    ("1 call, a busy thread per core", 1, 1),
+    ("1 call, two busy threads per core", 1, 2),
+];
+
+/// The column with which the others are compared.
+const BASELINE: &str = "tarpc from tasks";
+
+const COLUMNS: [(&str, Contender); 9] = [
+    ("ask", Contender::Library(Settings::ASK)),
+    ("ask, never polling", Contender::Library(Settings { polls: false, ..Settings::ASK })),
+    ("ask with TLS", Contender::Library(Settings { has_keys: true, ..Settings::ASK })),
+    ("Caller", Contender::Library(Settings::CALLER)),
+    ("Caller with TLS", Contender::Library(Settings { has_keys: true, ..Settings::CALLER })),
+    ("tonic from threads", Contender::Tonic(Callers::Threads)),
+    ("tonic from tasks", Contender::Tonic(Callers::Tasks)),
+    ("tarpc from threads", Contender::Tarpc(Callers::Threads)),
+    (BASELINE, Contender::Tarpc(Callers::Tasks)),
+];
 
 /// Compares the calls per second of raft-cluster, tonic and tarpc.
 #[derive(Parser)]
 struct Args {
+    /// Measure only the rows whose name contains this text
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    rows: String,
     /// How many turns each contender has
     #[arg(long, value_name = "N", default_value_t = 7)]
     rounds: u32,
@@ -40,38 +65,17 @@ struct Args {
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum Contender {
-    Ask,
-    AskWithTls,
+    Library(Settings),
     Tonic(Callers),
     Tarpc(Callers),
 }
 
 impl Contender {
-    const ALL: [Self; 6] = [
-        Self::Ask,
-        Self::AskWithTls,
-        Self::Tonic(Callers::Threads),
-        Self::Tonic(Callers::Tasks),
-        Self::Tarpc(Callers::Threads),
-        Self::Tarpc(Callers::Tasks),
-    ];
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Ask => "without TLS",
-            Self::AskWithTls => "with TLS",
-            Self::Tonic(Callers::Threads) => "tonic from threads",
-            Self::Tonic(Callers::Tasks) => "tonic from tasks",
-            Self::Tarpc(Callers::Threads) => "tarpc from threads",
-            Self::Tarpc(Callers::Tasks) => "tarpc from tasks",
-        }
-    }
-
     fn calls_per_second(self, load: Load) -> Result<f64> {
         allocator::keep_freed_memory();
+        load.keep_cores_busy()?;
         match self {
-            Self::Ask => ask::measure(&Servers::on_loopback(2), load),
-            Self::AskWithTls => ask::measure(&Servers::on_loopback(2).with_keys(), load),
+            Self::Library(settings) => ask::measure(settings, load),
             Self::Tonic(callers) => rival::measure::<tonic::Client>(callers, load),
             Self::Tarpc(callers) => rival::measure::<tarpc::EchoClient>(callers, load),
         }
@@ -85,17 +89,21 @@ fn main() -> Result<()> {
     let args = Args::parse();
     let duration = Duration::try_from_secs_f64(args.seconds)?;
 
-    let mut table = Table::with_baseline(Contender::Ask.name());
+    let mut table = Table::with_baseline(BASELINE);
     // The first round decides the order of the columns.
-    let mut contenders = Contender::ALL;
+    let mut columns = COLUMNS;
     for round in 1..=args.rounds {
         eprintln!("round {round} of {}", args.rounds);
-        for (row, callers) in ROWS {
-            for contender in contenders {
-                let rate = Worker::spawn(&(contender, Load { callers, duration }))?.receive()?;
-                table.record(row, contender.name(), Sample::PerSecond(rate));
+        for (row, callers, busy_threads_per_core) in ROWS {
+            if !row.contains(&args.rows) {
+                continue;
             }
-            fastrand::shuffle(&mut contenders);
+            let load = Load { callers, busy_threads_per_core, duration };
+            for (column, contender) in columns {
+                let rate = Worker::spawn(&(contender, load))?.receive()?;
+                table.record(row, column, Sample::PerSecond(rate));
+            }
+            fastrand::shuffle(&mut columns);
         }
     }
     println!("Calls per second:\n\n{table}");

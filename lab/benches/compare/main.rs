@@ -167,6 +167,7 @@ fn throughput_rows() -> Vec<Row> {
         row("broadcast to 4 peers, 64 KiB", 5, 1, 64 << 10),
         row("broadcast to 4 peers, 1 MiB", 5, 1, 1 << 20),
         row("broadcast to 4 peers, 4 MiB", 5, 1, 4 << 20),
+        row("broadcast to 4 peers, 16 MiB", 5, 1, 16 << 20),
         row("broadcast to 32 peers, 64 B", 33, 1, 64),
         row("all five broadcast, 64 B", 5, 5, 64),
         row("one to one, 64 B", 2, 1, 64),
@@ -181,7 +182,7 @@ fn gigabit_rows() -> [Row; 3] {
 }
 
 fn latency_rows() -> Vec<Row> {
-    let paced = [1_000, 20_000, 200_000].map(|per_second| Row {
+    let paced = [1_000, 3_000, 20_000, 200_000].map(|per_second| Row {
         name: format!("{per_second} round trips per second"),
         traffic: Traffic::Paced { per_second },
     });
