@@ -53,12 +53,7 @@ pub(crate) struct Binding {
     /// Wakes the output thread when it needs to poll a peer's connection ([`Outlet`]), for example
     /// because a connection attempt has finished.
     pub(crate) notified: Receiver<()>,
-    /// `None` if the transport needs no checksum.
-    pub(crate) sum_body: Option<SumBody>,
 }
-
-/// Sums the body of a frame, for the checksum that a transport adds to it.
-pub(crate) type SumBody = fn(&[u8]) -> u32;
 
 /// Creates the [`Outlet`] that sends to each peer, when the server starts and when its
 /// configuration changes.

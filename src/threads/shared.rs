@@ -12,7 +12,6 @@ use crate::threads::events::{EventChannel, EventSink, Quota};
 use crate::threads::flush::FinalResults;
 use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
-use crate::transport::SumBody;
 
 /// The validated options of a server.
 #[derive(Clone, Debug)]
@@ -26,7 +25,6 @@ pub(crate) struct ServerOptions {
     pub(crate) inbox_capacity: usize,
     pub(crate) idle_timeout: Option<Duration>,
     pub(crate) linger: Duration,
-    pub(crate) sum_body: Option<SumBody>,
 }
 
 /// Provides the options and the shared state to both threads, and to peers that are added later.

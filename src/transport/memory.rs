@@ -121,9 +121,10 @@ impl Outlet for MemoryOutlet {
     fn send(&mut self, frame: Frame) -> io::Result<()> {
         // Over libzmq, an outdated sum would make the peer reject this payload for ever.
         #[cfg(test)]
-        if let Some(sum) = frame.payload.body_sum {
-            assert_eq!(sum, crc32fast::hash(&frame.payload.body));
-        }
+        assert_eq!(
+            frame.payload.sums.of(&frame.payload.body, crc32fast::hash),
+            crc32fast::hash(&frame.payload.body)
+        );
         let header = wire::encode_header(&frame.header, &frame.payload);
         let frame = wire::decode(&header, frame.payload.body).map_err(io::Error::other)?;
         (self.send)(Sent::Frame(frame))

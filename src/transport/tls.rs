@@ -73,7 +73,6 @@ pub(crate) fn listen(
         inlet: Box::new(inlet),
         waker: Box::new(waker),
         notified,
-        sum_body: None,
     })
 }
 

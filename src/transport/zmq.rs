@@ -46,7 +46,6 @@ pub(crate) fn listen(own: Pid, endpoint: &Endpoint, limits: Limits) -> io::Resul
         inlet: Box::new(inlet),
         waker: Box::new(waker),
         notified,
-        sum_body: Some(checksum::of_body),
     })
 }
 

@@ -3,6 +3,10 @@
 use crate::link::frame::{Kind, Payload};
 use crate::link::wire;
 
+/// The buffer grows to this many times the received bytes. Each move to a larger buffer copies them,
+/// whereas the system provides no memory for the part that is only reserved.
+const GROWTH: usize = 16;
+
 /// The fragments of one payload that were received so far, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Reassembly {
@@ -47,8 +51,8 @@ impl Reassembly {
     /// so that a header that claims a huge length cannot cause a huge allocation.
     fn reserve(&mut self, bytes: usize) {
         if self.body.capacity() - self.body.len() < bytes {
-            let left = self.whole_len as usize - self.body.len();
-            self.body.reserve_exact(bytes.max(self.body.len()).min(left));
+            let capacity = (self.body.len() + bytes).saturating_mul(GROWTH).min(self.whole_len());
+            self.body.reserve_exact(capacity - self.body.len());
         }
     }
 
@@ -66,12 +70,14 @@ mod tests {
     #[test]
     fn memory_grows_with_the_received_bytes_up_to_the_payload_length() {
         let kind = Kind::Batch { envelopes: 1 };
-        let mut reassembly = Reassembly::new(&Payload { whole_len: 1_000, ..Payload::empty(kind) });
+        let mut reassembly =
+            Reassembly::new(&Payload { whole_len: 100_000, ..Payload::empty(kind) });
         let mut capacities = Vec::new();
-        for offset in (0..1_000).step_by(100) {
+        for offset in (0..100_000).step_by(100) {
             reassembly.append(offset, &[0; 100]);
             capacities.push(reassembly.body.capacity());
         }
-        assert_eq!(capacities, [100, 200, 400, 400, 800, 800, 800, 800, 1_000, 1_000]);
+        capacities.dedup();
+        assert_eq!(capacities, [1_600, 27_200, 100_000]);
     }
 }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use crate::id::{Incarnation, IncarnationNumber, Pid};
 use crate::link;
-use crate::link::frame::{Kind, LastSlots, Payload};
+use crate::link::frame::{Kind, LastSlots, Payload, SharedSums};
 use crate::message::{Delivery, Envelope, Recipient, Role};
 
 /// The most bytes that an envelope in a batch takes in addition to its message.
@@ -134,7 +134,7 @@ fn payload(envelopes: u32, largest: usize, delivery: Delivery, body: Bytes) -> P
         delivery,
         last_slots: LastSlots::NONE,
         body,
-        body_sum: None,
+        sums: SharedSums::NONE,
     }
 }
 

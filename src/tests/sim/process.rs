@@ -86,7 +86,6 @@ impl Process {
             inbox_capacity: plan.inbox,
             idle_timeout: plan.idle_timeout,
             linger: LINGER,
-            sum_body: Some(crc32fast::hash),
         };
         let inlet = Box::new(inlet);
         let waker = Box::new(waker);

@@ -2,11 +2,10 @@
 
 use std::ops::Range;
 
+use crate::link::FRAME_OVERHEAD;
 use crate::link::frame::Payload;
 use crate::link::wire::{BatchBuilder, ENVELOPE_OVERHEAD};
-use crate::link::{FRAME_OVERHEAD, FrameSizes};
 use crate::message::{Envelope, MIN_SINGLE};
-use crate::transport::SumBody;
 
 /// The largest batch of envelopes in one frame, in bytes.
 pub(crate) const MAX_BATCH: usize = 2 * MIN_SINGLE;
@@ -43,7 +42,6 @@ pub(crate) struct Packer {
     max_message: usize,
     /// Messages of at least this many bytes are never copied into a batch.
     min_single: usize,
-    sum_body: Option<SumBody>,
 }
 
 /// How to send an envelope.
@@ -77,12 +75,7 @@ impl Addressee {
 
 impl Packer {
     /// Creates a packer whose batches take at most a quarter of a send window of `window` bytes.
-    pub(crate) fn new(
-        peers: usize,
-        window: usize,
-        max_message: usize,
-        sum_body: Option<SumBody>,
-    ) -> Self {
+    pub(crate) fn new(peers: usize, window: usize, max_message: usize) -> Self {
         let max_batch = MAX_BATCH.min(window / 4);
         Self {
             shared: BatchBuilder::default(),
@@ -94,26 +87,14 @@ impl Packer {
             max_batch,
             max_message,
             min_single: MIN_SINGLE,
-            sum_body,
         }
     }
 
     /// Lowers the size from which a message is sent on its own instead of being copied into a
     /// batch. This is for a shutdown, which queues whole outboxes at once: copying each broadcast
     /// into every peer's batch could then exhaust the memory.
-    ///
-    /// Also stops summing broadcasts in advance, because whole outboxes could take seconds.
     pub(crate) fn limit_copies(&mut self) {
         self.min_single = MIN_SINGLE_AT_SHUTDOWN;
-        self.sum_body = None;
-    }
-
-    /// Sums the body of a broadcast once, so that the transport need not do so for each peer. A
-    /// body that exceeds the largest frame gains nothing, because each fragment has its own sum.
-    pub(crate) fn sum_broadcast(&self, payload: &mut Payload) {
-        if payload.len() <= FrameSizes::DEFAULT.max {
-            payload.body_sum = self.sum_body.map(|sum_body| sum_body(&payload.body));
-        }
     }
 
     /// Changes the number of peers. The caller must take the batches first.
@@ -196,7 +177,7 @@ impl Packer {
         self.separated = false;
         if !self.shared.is_empty() {
             let mut payload = self.shared.take();
-            self.sum_broadcast(&mut payload);
+            payload.share_sums();
             for peer in 0..self.separate.len() {
                 put(peer, payload.clone());
             }
@@ -215,7 +196,7 @@ mod tests {
 
     /// For two peers, with batches of 1,000 bytes.
     fn packer() -> Packer {
-        Packer::new(2, 4_000, 500, None)
+        Packer::new(2, 4_000, 500)
     }
 
     /// Packs as many messages of this size as fit, and returns their number.

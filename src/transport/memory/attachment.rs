@@ -28,7 +28,6 @@ pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Bindin
         inlet: Box::new(inlet.listening_at(address)),
         waker: Box::new(waker),
         notified,
-        sum_body: None,
     })
 }
 

@@ -1,0 +1,95 @@
+//! Lets all peers of a broadcast share the checksums of its body.
+
+use std::hash::{Hash, Hasher};
+use std::sync::{Arc, OnceLock};
+
+use crate::link::FrameSizes;
+
+/// A body is summed in pieces of this size, which are the fragments of a fast link.
+const PIECE: usize = FrameSizes::DEFAULT.max;
+
+/// The sums of the pieces of a body. The first transport that sends a piece computes its sum, and
+/// the others reuse it. A frame that is cut elsewhere is summed for each peer.
+///
+/// This is only a cache, so all values are equal.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SharedSums {
+    /// `None` if the sums are not shared.
+    pieces: Option<Arc<[OnceLock<u32>]>>,
+    /// The piece at which the body of this payload or fragment begins.
+    first: u32,
+}
+
+impl SharedSums {
+    pub(crate) const NONE: Self = Self { pieces: None, first: 0 };
+
+    /// Returns the cache for a whole body of `len` bytes.
+    pub(crate) fn new(len: usize) -> Self {
+        let pieces = (0..len.div_ceil(PIECE)).map(|_| OnceLock::new());
+        Self { pieces: Some(pieces.collect()), first: 0 }
+    }
+
+    /// Returns the cache for the bytes from `start` to `end` of a whole body of `len` bytes.
+    pub(super) fn slice(&self, start: usize, end: usize, len: usize) -> Self {
+        let is_piece = start % PIECE == 0 && end == len.min(start + PIECE);
+        match u32::try_from(start / PIECE) {
+            Ok(first) if is_piece => Self { pieces: self.pieces.clone(), first },
+            _ => Self::NONE,
+        }
+    }
+
+    /// Returns the sum of `body`, and calls `sum` only if that is not known yet.
+    #[cfg(any(feature = "zmq", test))]
+    pub(crate) fn of(&self, body: &[u8], sum: impl FnOnce(&[u8]) -> u32) -> u32 {
+        match self.pieces.as_ref().and_then(|pieces| pieces.get(self.first as usize)) {
+            Some(piece) if body.len() <= PIECE => *piece.get_or_init(|| sum(body)),
+            _ => sum(body),
+        }
+    }
+}
+
+impl PartialEq for SharedSums {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for SharedSums {}
+
+impl Hash for SharedSums {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::link::frame::{Kind, Payload};
+
+    #[test]
+    fn each_piece_is_summed_once_and_any_other_fragment_gets_its_own_sum() {
+        let len = 2 * PIECE + 100;
+        let body: Bytes = (0..len).map(|index| (index / 999) as u8).collect();
+        let whole = Payload::fragment(Kind::Batch { envelopes: 1 }, len as u32, body);
+        let payload = Payload { sums: SharedSums::new(len), ..whole };
+        let count_sums = |cuts: &[(usize, usize)]| {
+            let sums = Cell::new(0);
+            let sum = |body: &[u8]| {
+                sums.set(sums.get() + 1);
+                crc32fast::hash(body)
+            };
+            for &(offset, max) in cuts {
+                let Payload { body, sums, .. } = payload.slice(offset, max);
+                assert_eq!(sums.of(&body, sum), crc32fast::hash(&body), "at {offset}");
+            }
+            sums.get()
+        };
+        let pieces = [(0, PIECE), (PIECE, PIECE), (2 * PIECE, PIECE)];
+        assert_eq!(count_sums(&pieces), 3);
+        assert_eq!(count_sums(&pieces), 0);
+        assert_eq!(count_sums(&[(0, 100), (100, PIECE), (2 * PIECE, 99), (0, len)]), 4);
+    }
+}
