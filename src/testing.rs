@@ -7,7 +7,9 @@
 //! ```
 //!
 //! The servers are real: they run the same threads and the same protocol as over libzmq, in real
-//! time, and give the same guarantees. Only the transport is different.
+//! time, and give the same guarantees. Only the transport is different. A
+//! [`Service`](crate::Service) or a [`Job`](crate::Job) joins a network with
+//! `.options(|server| server.network(&network))`.
 //!
 //! # Finding a bug in a replicated counter
 //!

@@ -1,0 +1,375 @@
+//! [`Service`]: a server that runs until it is told to stop, and loses no messages in its stop.
+//!
+//! This layer uses only the public API of [`Server`]. The application's code runs as [`tasks`],
+//! which it starts through a [`Scope`]. One more thread, the [`supervisor`], takes the steps of the
+//! stop and keeps its deadline.
+
+mod error;
+mod events;
+mod inbox;
+mod latch;
+mod log;
+mod scope;
+mod serving;
+mod shared;
+mod spawner;
+mod stop;
+mod supervisor;
+mod tasks;
+
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::OnceLock;
+use std::time::Duration;
+use std::{fmt, thread};
+
+pub use self::error::ServiceError;
+pub use self::scope::Scope;
+pub use self::stop::Stop;
+use crate::service::error::Failure;
+use crate::service::events::{EventHandler, EventReader};
+use crate::service::shared::Shared;
+use crate::service::spawner::Spawner;
+use crate::service::tasks::{Entry, Role, Task};
+use crate::{BoxError, Builder, Config, Event, Pid, Server};
+
+/// Docker kills a process 10 s after it has asked it to stop.
+const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+type BeforeDrain<'env> = Box<dyn FnOnce(Scope<'_, '_>) -> Result<(), BoxError> + Send + 'env>;
+
+/// A server that runs until it is told to stop, and then stops without losing messages.
+///
+/// You can restart the services of a cluster one at a time, without losing a message or failing a
+/// call. For a finite program in which all servers compute a result together, use a
+/// [`Job`](crate::Job).
+///
+/// This is a complete program, which answers calls until it gets SIGTERM or Ctrl-C:
+///
+/// ```no_run
+/// use raft_cluster::{BoxError, Config, Pid, Service, Stop};
+///
+/// fn main() -> Result<(), BoxError> {
+///     let config = Config::load("config.json")?;
+///     Service::new(&config, Pid::new(1), Stop::on_signals()?).run(|service| {
+///         service.serve(|question| {
+///             let (a, b): (u32, u32) = question.parse_json()?; // an error goes to the caller
+///             let quotient = a.checked_div(b).ok_or("division by zero")?;
+///             Ok(service.asker.answer_json(&question, &quotient)?)
+///         });
+///         Ok(())
+///     })?;
+///     Ok(())
+/// }
+/// ```
+///
+/// The closure of [`run`](Self::run) gets a [`Scope`], with which it handles messages, sends, asks
+/// and starts threads.
+///
+/// # The stop
+///
+/// The stop begins at the [`Stop`], at the first [failure](#failures), or when the closure returns.
+/// Its steps are always the same, and share one [deadline](Self::stop_timeout):
+///
+/// 1. [`before_drain`](Self::before_drain) runs, if you have set it.
+/// 2. The server [drains](Server::drain). Nothing more enters the inbox, and the peers keep further
+///    messages for this server's next process. You can still send, answer and ask.
+/// 3. [`serve`](Scope::serve) handles the rest of the inbox and returns. Your closure saves its
+///    state, and returns too.
+/// 4. The threads of [`spawn`](Scope::spawn) and [`every`](Scope::every) end.
+/// 5. The server waits for its last messages to arrive, and [shuts down](Server::shutdown). The
+///    peers learn that it has *stopped*, never that it has finished.
+///
+/// Questions that still wait for `serve` after half of the stop's time are
+/// [declined](crate::Asker::decline), and so are those that your closure leaves in the inbox. Their
+/// calls move on to another replica, or wait for this server's next process.
+///
+/// # Failures
+///
+/// | what fails | what happens |
+/// |---|---|
+/// | the handler returns an error for a question | The call fails with [`NoAnswer::Refused`](crate::NoAnswer::Refused) and the text of the error. The service goes on |
+/// | the handler returns an error for any other message | The service stops, because nobody else would learn of the error |
+/// | the handler panics | The service refuses the question, if it was one, declines all further questions, and stops |
+/// | the closure or a thread returns an error, or panics | The service stops |
+/// | an [ordinary](crate::Loss) message is [returned](Event::Returned), as in a long outage | The service warns and goes on, but `run` will fail, unless you [allow that](Self::allow_returned) |
+///
+/// A failure leads to the same orderly stop as a signal, so the handler still gets the messages
+/// that are in the inbox. Afterwards, `run` returns the error.
+///
+/// # The log
+///
+/// A service logs its [events](Self::on_event), its stop, its failures and the questions that it
+/// refuses. If the feature `tracing` is on and a subscriber is set, the lines go there. Otherwise
+/// they go to stderr, or are dropped if writing them would block. No client can flood the log: of
+/// each kind of line that a single message can cause, it takes ten per minute.
+///
+/// # In a test
+///
+/// [`Stop::new`] has no effect on the process, so a test can run services on its own threads. For
+/// a network that the test can cut, pass `Builder::network` to [`options`](Self::options).
+///
+/// ```
+/// use std::thread;
+/// use std::time::Duration;
+/// use raft_cluster::{Config, Pid, Server, Service, Stop};
+///
+/// let config = Config::local(2);
+/// let stop = Stop::new();
+/// let echo = Service::new(&config, Pid::new(1), stop.clone());
+/// let running = thread::spawn(move || {
+///     echo.run(|service| {
+///         service.serve(|question| Ok(service.asker.answer(&question, question.msg.clone())?));
+///         Ok(())
+///     })
+/// });
+///
+/// let (_mailbox, client) = Server::start(&config, Pid::new(2))?;
+/// let answer = client.asker().ask(Pid::new(1), "hello", Duration::from_secs(30))?;
+/// assert_eq!(answer.msg, "hello");
+///
+/// stop.request();
+/// running.join().expect("the service does not panic")?;
+/// # Ok::<(), raft_cluster::BoxError>(())
+/// ```
+#[must_use = "a service does nothing until `run`"]
+#[doc(alias = "daemon", alias = "graceful")]
+pub struct Service<'env> {
+    builder: Builder,
+    stop: Stop,
+    stop_timeout: Duration,
+    before_drain: Option<(Task, BeforeDrain<'env>)>,
+    on_event: Option<(Task, EventHandler<'env>)>,
+    allows_returned: bool,
+}
+
+impl<'env> Service<'env> {
+    /// Prepares to run server `pid` until `stop`. A program passes `Stop::on_signals()?`.
+    pub fn new(config: &Config, pid: Pid, stop: Stop) -> Self {
+        Self {
+            builder: Server::builder(config, pid),
+            stop,
+            stop_timeout: DEFAULT_STOP_TIMEOUT,
+            before_drain: None,
+            on_event: None,
+            allows_returned: false,
+        }
+    }
+
+    /// Sets options of the underlying server, such as its secret key.
+    ///
+    /// ```no_run
+    /// use raft_cluster::{Config, OnOutage, Pid, SecretKey, Service, Stop};
+    ///
+    /// let config = Config::load("config.json")?;
+    /// let key = SecretKey::load("server-1.key")?;
+    /// let service = Service::new(&config, Pid::new(1), Stop::on_signals()?)
+    ///     .options(|server| server.secret_key(key).on_outage(OnOutage::Wait));
+    /// # Ok::<(), raft_cluster::BoxError>(())
+    /// ```
+    pub fn options(mut self, set: impl FnOnce(Builder) -> Builder) -> Self {
+        self.builder = set(self.builder);
+        self
+    }
+
+    /// Sets how long [the stop](Self#the-stop) may take, plus 1 s for the last frames. The default
+    /// is 8 s, because Docker kills a process after 10 s. Time during which the process is
+    /// suspended does not count.
+    ///
+    /// Choose a time in which you can handle a full inbox, apart from its questions, or lower
+    /// [`Builder::inbox_capacity`]. At the deadline, the stop has failed:
+    /// [`serve`](Scope::serve) takes no further message, and every `send` and `ask` fails.
+    ///
+    /// If a handler or a thread still runs 1 s later, the log names it by file and line. With
+    /// [`Stop::on_signals`], the service then exits the process with 1. With any other stop, `run`
+    /// keeps waiting, because that thread may borrow your variables. The service never cuts short
+    /// the closure of `run` itself, which may be saving your state. Nor can it end while a `tracing`
+    /// subscriber blocks.
+    pub fn stop_timeout(mut self, timeout: Duration) -> Self {
+        self.stop_timeout = timeout;
+        self
+    }
+
+    /// Calls `work` on a thread of its own when the stop begins, while new messages still arrive.
+    /// Use it to hand over your data, or to wait for outstanding results.
+    ///
+    /// The drain waits for `work` for at most half of the [timeout](Self::stop_timeout). It does
+    /// not wait once the closure of [`run`](Self::run) has returned, because nobody would handle
+    /// the new messages.
+    #[track_caller]
+    pub fn before_drain(
+        mut self,
+        work: impl FnOnce(Scope<'_, '_>) -> Result<(), BoxError> + Send + 'env,
+    ) -> Self {
+        self.before_drain = Some((Task::of_caller(Role::BeforeDrain), Box::new(work)));
+        self
+    }
+
+    /// Calls `handler` for each [event](Event), instead of logging it. An error stops the service.
+    ///
+    /// The handler runs on a thread of its own, until the closure of [`run`](Self::run) has
+    /// returned. An event can therefore reach it after a later message has reached
+    /// [`serve`](Scope::serve). For the current state of a peer, ask the [monitor](Scope::monitor).
+    ///
+    /// ```no_run
+    /// use raft_cluster::{Config, Envelope, Event, Pid, Service, Stop};
+    ///
+    /// let config = Config::load("config.json")?;
+    /// let service = Service::new(&config, Pid::new(1), Stop::on_signals()?)
+    ///     .on_event(|service, event| {
+    ///         if let Event::Up { peer, .. } = event {
+    ///             service.outbox.send(Envelope::to(peer, "welcome").or_return())?;
+    ///         }
+    ///         Ok(())
+    ///     });
+    /// # Ok::<(), raft_cluster::BoxError>(())
+    /// ```
+    #[track_caller]
+    pub fn on_event(
+        mut self,
+        handler: impl FnMut(Scope<'_, '_>, Event) -> Result<(), BoxError> + Send + 'env,
+    ) -> Self {
+        self.on_event = Some((Task::of_caller(Role::Events), Box::new(handler)));
+        self
+    }
+
+    /// Declares that your [`on_event`](Self::on_event) saves or resends the messages of
+    /// [`Event::Returned`]. Those that come back before the drain then no longer fail
+    /// [`run`](Self::run). Without such a handler, this has no effect.
+    ///
+    /// To outlast an outage, [`OnOutage::Wait`](crate::OnOutage::Wait) is simpler. To send messages
+    /// that may be lost, use [`or_return`](crate::Envelope::or_return).
+    pub fn allow_returned(mut self) -> Self {
+        self.allows_returned = true;
+        self
+    }
+
+    /// Starts the server, calls `work` on this thread, and [stops](Self#the-stop) the server. If
+    /// the [`Stop`] was requested before, returns `Ok` without doing any of that.
+    ///
+    /// **Load your state before this call, and save it within `work`.** The server accepts messages
+    /// at once, so a setup that fails in `work` loses them. And a `?` after this call would skip
+    /// the saving whenever the stop fails, if only because a peer is dead.
+    ///
+    /// ```no_run
+    /// use std::fs;
+    /// use raft_cluster::{Config, Pid, Service, Stop};
+    ///
+    /// let config = Config::load("config.json")?;
+    /// let mut count: u64 = fs::read_to_string("count")?.parse()?;
+    /// Service::new(&config, Pid::new(1), Stop::on_signals()?).run(|service| {
+    ///     service.serve(|_envelope| {
+    ///         count += 1;
+    ///         Ok(())
+    ///     });
+    ///     // `serve` returns after a failure too.
+    ///     fs::write("count", count.to_string())?;
+    ///     Ok(())
+    /// })?;
+    /// # Ok::<(), raft_cluster::BoxError>(())
+    /// ```
+    ///
+    /// The service's threads end only after `work`. If they change the state too, keep the result
+    /// of this call in a variable, save the state, and only then pass on the result.
+    ///
+    /// # Errors
+    ///
+    /// - The server cannot start.
+    /// - Your code has [failed](Self#failures), or an ordinary message was returned.
+    /// - The stop has missed its [deadline](Self::stop_timeout).
+    /// - Messages other than questions have stayed in the inbox.
+    /// - [`Server::shutdown`] fails, as when a dead peer lacks some of your messages.
+    ///
+    /// # Panics
+    ///
+    /// If `work` itself panics, this call stops the service, and then resumes the panic.
+    #[track_caller]
+    pub fn run<F>(self, work: F) -> Result<(), ServiceError>
+    where
+        F: for<'scope> FnOnce(Scope<'scope, 'env>) -> Result<(), BoxError>,
+    {
+        let closure = Task::of_caller(Role::Closure);
+        if self.stop.is_requested() {
+            return Ok(());
+        }
+        // The threads borrow this, but they start before the server that it holds.
+        let started = OnceLock::new();
+        let mut panic = None;
+        let start = thread::scope(|threads| {
+            let (scope, running) = self.start(threads, &started, closure)?;
+            let shared = scope.shared;
+            match panic::catch_unwind(AssertUnwindSafe(|| work(scope))) {
+                Ok(result) => shared.check(closure, result),
+                Err(payload) => {
+                    shared.fail(Failure::panic(closure, &*payload));
+                    panic = Some(payload);
+                }
+            }
+            drop(running);
+            shared.closure_ended.open();
+            shared.stopping.open();
+            Ok(())
+        });
+        let Some(shared) = started.into_inner() else {
+            return start.map_err(ServiceError::of_start);
+        };
+
+        let log = shared.log.clone();
+        let result = shared.shut_down();
+        if let Some(payload) = panic {
+            // The panic takes the place of the error, which also says what the stop has lost.
+            if let Err(error) = result {
+                log.warn(&format!("has stopped: {error}"));
+            }
+            panic::resume_unwind(payload);
+        }
+        result
+    }
+
+    /// Starts the service's own threads, and then its server. Returns the scope for the closure of
+    /// `run`, which counts as running until the entry is dropped.
+    fn start<'scope>(
+        self,
+        threads: &'scope dyn Spawner<'scope>,
+        started: &'scope OnceLock<Shared>,
+        closure: Task,
+    ) -> Result<(Scope<'scope, 'env>, Entry<'scope>), BoxError> {
+        let Self { builder, stop, stop_timeout, before_drain, on_event, allows_returned } = self;
+        let supervisor_thread = threads.start_thread("service-stop")?;
+        let events_thread = threads.start_thread("service-events")?;
+        let before_drain = match before_drain {
+            Some((task, work)) => Some((threads.start_thread("service-drain")?, task, work)),
+            None => None,
+        };
+        let (mailbox, server) = builder.start()?;
+
+        let allows_returned = allows_returned && on_event.is_some();
+        let shared = started.get_or_init(|| Shared::new(mailbox, server, allows_returned));
+        let scope = Scope::new(shared, threads);
+        let running = shared.tasks.enter(closure);
+        if let Some((thread, task, work)) = before_drain {
+            scope.run_task(thread, task, move || {
+                shared.stopping.wait();
+                work(scope)
+            });
+        }
+        let (task, handler) = on_event.unzip();
+        let task = task.unwrap_or(closure.with_role(Role::Events));
+        scope.run_task(events_thread, task, move || {
+            EventReader::new(scope, task, handler).run();
+            Ok(())
+        });
+        // The stop may begin at once, so the supervisor comes after the tasks that it waits for.
+        supervisor_thread.run(move || supervisor::run(shared, &stop, stop_timeout));
+        Ok((scope, running))
+    }
+}
+
+impl fmt::Debug for Service<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Service")
+            .field("builder", &self.builder)
+            .field("stop", &self.stop)
+            .field("stop_timeout", &self.stop_timeout)
+            .finish_non_exhaustive()
+    }
+}

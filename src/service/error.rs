@@ -1,0 +1,74 @@
+//! Why a service fails.
+
+use std::any::Any;
+use std::error::Error;
+use std::{fmt, iter};
+
+use crate::text::escape_control;
+use crate::{BoxError, FinalReport};
+
+/// Why a [`Service`](crate::Service) has failed.
+///
+/// The message names the first failure by file and line, and says what the stop has lost, as in
+/// "the thread at src/main.rs:20 failed: disk full; peer 2 has not acknowledged 3 messages".
+#[non_exhaustive]
+pub struct ServiceError {
+    /// The [`StartError`](crate::StartError), or the first error of your code, so that you can downcast it.
+    /// `Error::source` does not return it, because the message already includes its text.
+    pub cause: Option<BoxError>,
+    /// The final report, with the messages that you can still save. It is `None` if the server has
+    /// not started.
+    pub report: Option<Box<FinalReport>>,
+    pub(super) text: String,
+}
+
+impl ServiceError {
+    pub(super) fn of_start(error: BoxError) -> Self {
+        Self { text: with_causes(&*error), cause: Some(error), report: None }
+    }
+}
+
+impl fmt::Display for ServiceError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// Prints the message, because `main` and `unwrap` report errors with `Debug`.
+impl fmt::Debug for ServiceError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl Error for ServiceError {}
+
+/// Something that stops a service.
+pub(super) struct Failure {
+    /// Says who has failed, and why. It has no control characters, although it may quote a client.
+    pub(super) text: String,
+    pub(super) cause: Option<BoxError>,
+}
+
+impl Failure {
+    pub(super) fn error(who: impl fmt::Display, error: BoxError) -> Self {
+        let text = format!("{who} failed: {}", escape_control(&with_causes(&*error)));
+        Self { text, cause: Some(error) }
+    }
+
+    pub(super) fn panic(who: impl fmt::Display, payload: &(dyn Any + Send)) -> Self {
+        let formatted = payload.downcast_ref::<String>().map(String::as_str);
+        let literal = payload.downcast_ref::<&str>().copied();
+        let text = match formatted.or(literal) {
+            Some(message) => format!("{who} panicked: {}", escape_control(message)),
+            None => format!("{who} panicked"),
+        };
+        Self { text, cause: None }
+    }
+}
+
+/// Returns the message of an error and all its causes, separated by colons.
+pub(super) fn with_causes(error: &dyn Error) -> String {
+    let causes = iter::successors(error.source(), |&cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}

@@ -1,0 +1,93 @@
+//! The only reader of a service's events. It passes them to the application, or else logs them.
+
+use crossbeam_channel::select;
+
+use crate::service::log::Throttle;
+use crate::service::scope::Scope;
+use crate::service::tasks::Task;
+use crate::{BoxError, Event, ReturnReason};
+
+pub(super) type EventHandler<'env> =
+    Box<dyn FnMut(Scope<'_, '_>, Event) -> Result<(), BoxError> + Send + 'env>;
+
+pub(super) struct EventReader<'scope, 'env> {
+    scope: Scope<'scope, 'env>,
+    task: Task,
+    handler: Option<EventHandler<'env>>,
+    losses: Throttle,
+    /// For the other events that concern single messages.
+    undelivered: Throttle,
+}
+
+impl<'scope, 'env> EventReader<'scope, 'env> {
+    pub(super) fn new(
+        scope: Scope<'scope, 'env>,
+        task: Task,
+        handler: Option<EventHandler<'env>>,
+    ) -> Self {
+        let losses = Throttle::default();
+        let undelivered = Throttle::default();
+        Self { scope, task, handler, losses, undelivered }
+    }
+
+    /// Reads the events until the closure of `run` has ended. The handler is then dropped, because
+    /// it may own the `Sender` of a channel that another thread reads to its end.
+    pub(super) fn run(mut self) {
+        let shared = self.scope.shared;
+        let events = shared.server.events();
+        loop {
+            select! {
+                recv(events) -> event => match event {
+                    Ok(event) => self.handle(event),
+                    Err(_) => return,
+                },
+                recv(shared.closure_ended.channel()) -> _ => break,
+            }
+        }
+        // Threads that still send can cause events without end, so take only those that wait now.
+        for event in events.try_iter().take(events.len()) {
+            self.handle(event);
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        let scope = self.scope;
+        let is_loss = !scope.shared.allows_returned
+            && matches!(&event, Event::Returned { envelope, .. } if envelope.delivery.is_ordinary());
+        if is_loss {
+            self.warn_of_loss(&event);
+        }
+        match &mut self.handler {
+            Some(handler) => scope.shared.attempt(self.task, || handler(scope, event)),
+            None if is_loss => {}
+            None => self.log(&event),
+        }
+    }
+
+    fn warn_of_loss(&self, event: &Event) {
+        let advice = match event {
+            Event::Returned {
+                reason: ReturnReason::PeerDown | ReturnReason::InboxClosed, ..
+            } => {
+                ". To wait longer for a peer that is away, raise `Builder::linger`, or set \
+                 `OnOutage::Wait`"
+            }
+            _ => "",
+        };
+        if let Some(line) = self.losses.admit(format_args!("is losing messages: {event}{advice}")) {
+            self.scope.shared.log.warn(&line);
+        }
+    }
+
+    fn log(&self, event: &Event) {
+        let line = match event {
+            // The sender has asked for this with `or_return`. A dead peer returns every heartbeat.
+            Event::Returned { envelope, .. } if envelope.delivery.never_waits() => None,
+            Event::Returned { .. } | Event::Missed { .. } => self.undelivered.admit(event),
+            _ => Some(event.to_string()),
+        };
+        if let Some(line) = line {
+            self.scope.shared.log.event(&line);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The inbox as `serve` reads it. A stop can take out the questions, even while a handler is stuck.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crossbeam_channel::TryRecvError;
+
+use crate::{Asker, Envelope, Receiver, wait};
+
+pub(super) struct Inbox {
+    channel: Receiver<Envelope>,
+    asker: Asker,
+    /// The messages that a [sweep](Self::sweep) has left for the handlers: at most one inbox full.
+    /// Whoever reads the channel holds this lock, so a sweep cannot reorder the messages.
+    kept: Mutex<VecDeque<Envelope>>,
+    declines_questions: AtomicBool,
+    /// How many messages were [abandoned](Self::abandon).
+    unread: AtomicUsize,
+}
+
+impl Inbox {
+    pub(super) fn new(channel: Receiver<Envelope>, asker: Asker) -> Self {
+        Self {
+            channel,
+            asker,
+            kept: Mutex::default(),
+            declines_questions: AtomicBool::new(false),
+            unread: AtomicUsize::new(0),
+        }
+    }
+
+    /// Waits for the next envelope. Returns `None` at the end of the inbox.
+    pub(super) fn next(&self) -> Option<Envelope> {
+        let mut kept = self.kept();
+        kept.pop_front().or_else(|| wait::recv(&self.channel).ok())
+    }
+
+    /// Takes the next envelope if it waits in the channel. After an error, call [`next`](Self::next).
+    #[inline]
+    pub(super) fn try_next(&self) -> Result<Envelope, TryRecvError> {
+        // A sweep reads the channel to its end, so nothing there can overtake a kept message.
+        let _no_sweep = self.kept();
+        self.channel.try_recv()
+    }
+
+    pub(super) fn decline_further_questions(&self) {
+        self.declines_questions.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether handlers must get no more questions.
+    pub(super) fn declines_questions(&self) -> bool {
+        self.declines_questions.load(Ordering::Relaxed)
+    }
+
+    /// Declines all waiting questions at once, and keeps the other messages for `next`.
+    ///
+    /// Call this only after the drain. Until then, a handler can hold the lock for as long as the
+    /// inbox stays empty.
+    pub(super) fn sweep(&self) {
+        let mut kept = self.kept();
+        while let Ok(envelope) = wait::recv(&self.channel) {
+            if envelope.is_question() {
+                self.decline(&envelope);
+            } else {
+                kept.push_back(envelope);
+            }
+        }
+    }
+
+    /// Works like [`sweep`](Self::sweep), but counts the other messages as unread, and drops them.
+    pub(super) fn abandon(&self) {
+        self.sweep();
+        let mut kept = self.kept();
+        self.unread.fetch_add(kept.len(), Ordering::Relaxed);
+        kept.clear();
+    }
+
+    /// Says how many messages were abandoned, if any.
+    pub(super) fn describe_loss(&self) -> Option<String> {
+        match self.unread.load(Ordering::Relaxed) {
+            0 => None,
+            1 => Some("1 message in the inbox stayed unread".to_owned()),
+            count => Some(format!("{count} messages in the inbox stayed unread")),
+        }
+    }
+
+    pub(super) fn decline(&self, question: &Envelope) {
+        // If this fails, so does the call, which tells the caller.
+        let _ = self.asker.decline(question);
+    }
+
+    #[inline]
+    fn kept(&self) -> MutexGuard<'_, VecDeque<Envelope>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,47 @@
+//! A flag that is set once, and for which threads can wait.
+
+use std::convert::Infallible;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
+
+use crate::wait;
+
+/// Opens once, for any number of threads. It is a channel that only ever disconnects, so that
+/// `select!` can wait for it.
+pub(super) struct Latch {
+    sender: Mutex<Option<Sender<Infallible>>>,
+    receiver: Receiver<Infallible>,
+}
+
+impl Default for Latch {
+    fn default() -> Self {
+        let (sender, receiver) = bounded(0);
+        Self { sender: Mutex::new(Some(sender)), receiver }
+    }
+}
+
+impl Latch {
+    pub(super) fn open(&self) {
+        *self.sender.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.receiver.try_recv() == Err(TryRecvError::Disconnected)
+    }
+
+    /// Returns the channel, which is ready once the latch is open.
+    pub(super) fn channel(&self) -> &Receiver<Infallible> {
+        &self.receiver
+    }
+
+    pub(super) fn wait(&self) {
+        let Err(_disconnected) = wait::recv(&self.receiver);
+    }
+
+    /// Waits for at most `timeout`, and returns whether the latch is open.
+    pub(super) fn opens_within(&self, timeout: Duration) -> bool {
+        wait::recv_timeout(&self.receiver, timeout) == Err(RecvTimeoutError::Disconnected)
+    }
+}

@@ -1,0 +1,134 @@
+//! The log of a service: the `tracing` subscriber if there is one, and otherwise stderr.
+
+use std::fmt::Display;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::Pid;
+use crate::text::escape_control;
+use crate::trace::{self, log, warn_loudly};
+
+/// How many lines a [`Throttle`] admits in each [`PERIOD`].
+const LINES_PER_PERIOD: u64 = 10;
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// A throttled line is cut to this many characters, because an error can quote a whole message.
+const MAX_LINE: usize = 1_000;
+
+#[derive(Clone)]
+pub(super) struct Log {
+    pid: Pid,
+    /// Lets all threads of the service use the subscriber of the thread that runs it.
+    scope: trace::Scope,
+}
+
+impl Log {
+    pub(super) fn new(pid: Pid) -> Self {
+        Self { pid, scope: trace::Scope::current() }
+    }
+
+    /// Logs a warning, which completes a sentence that begins with "server 2".
+    pub(super) fn warn(&self, warning: &str) {
+        self.scope.within(|| warn_loudly(&format!("server {} {warning}", self.pid)));
+    }
+
+    /// Logs that the stop begins.
+    pub(super) fn stopping(&self, line: &str) {
+        self.scope.within(|| {
+            log!(info, "server", "the service stops", pid = self.pid.as_u32(), state = line);
+            self.print_without_subscriber(line);
+        });
+    }
+
+    /// Logs the line for an event. Its level is low, because the server itself tells a
+    /// subscriber of each change.
+    pub(super) fn event(&self, line: &str) {
+        self.scope.within(|| {
+            log!(
+                debug,
+                "server",
+                "the service has an event",
+                pid = self.pid.as_u32(),
+                event = line
+            );
+            self.print_without_subscriber(line);
+        });
+    }
+
+    fn print_without_subscriber(&self, line: &str) {
+        #[cfg(feature = "tracing")]
+        if !tracing::dispatcher::get_default(
+            tracing::Dispatch::is::<tracing::subscriber::NoSubscriber>,
+        ) {
+            return;
+        }
+        // Without a subscriber, this writes to stderr, and never blocks.
+        warn_loudly(&format!("server {}: {line}", self.pid));
+    }
+}
+
+/// Limits one kind of line that any message can cause, so that no peer can flood the log.
+#[derive(Default)]
+pub(super) struct Throttle(Mutex<Period>);
+
+#[derive(Default)]
+struct Period {
+    began: Option<Instant>,
+    /// How many lines were offered since then.
+    lines: u64,
+}
+
+impl Throttle {
+    /// Returns the text to log, or `None` if there were too many such lines.
+    pub(super) fn admit(&self, line: impl Display) -> Option<String> {
+        self.admit_at(Instant::now(), line)
+    }
+
+    fn admit_at(&self, now: Instant, line: impl Display) -> Option<String> {
+        let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut left_out = 0;
+        if period.began.is_none_or(|began| now.duration_since(began) >= PERIOD) {
+            left_out = period.lines.saturating_sub(LINES_PER_PERIOD);
+            *period = Period { began: Some(now), lines: 0 };
+        }
+        period.lines += 1;
+        if period.lines > LINES_PER_PERIOD {
+            return None;
+        }
+        let line: String = line.to_string().chars().take(MAX_LINE).collect();
+        let line = escape_control(&line);
+        Some(if left_out > 0 {
+            format!("{line} (after {left_out} such lines that were left out)")
+        } else if period.lines == LINES_PER_PERIOD {
+            format!("{line} (further such lines are left out for up to a minute)")
+        } else {
+            line
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_yields_ten_lines_per_minute_and_the_number_of_the_others() {
+        let throttle = Throttle::default();
+        let start = Instant::now();
+        let lines: Vec<_> = (0..1_000).filter_map(|_| throttle.admit_at(start, "no")).collect();
+        assert_eq!(lines[..9], ["no"; 9]);
+        assert_eq!(lines[9..], ["no (further such lines are left out for up to a minute)"]);
+
+        assert_eq!(throttle.admit_at(start + PERIOD / 2, "no"), None);
+        let next = throttle.admit_at(start + PERIOD, "no").unwrap();
+        assert_eq!(next, "no (after 991 such lines that were left out)");
+        assert_eq!(throttle.admit_at(start + PERIOD, "no").unwrap(), "no");
+    }
+
+    #[test]
+    fn a_line_is_cut_and_cannot_forge_another() {
+        let throttle = Throttle::default();
+        assert_eq!(throttle.admit("ä".repeat(1_000_000)).unwrap(), "ä".repeat(MAX_LINE));
+        assert_eq!(throttle.admit("a\nb").unwrap(), r"a\nb");
+    }
+}

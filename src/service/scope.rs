@@ -1,0 +1,258 @@
+//! What the application's code can do within a running service.
+
+use std::marker::PhantomData;
+use std::time::Duration;
+use std::{fmt, thread};
+
+use crate::service::error::Failure;
+use crate::service::serving;
+use crate::service::shared::Shared;
+use crate::service::spawner::{IdleThread, Spawner};
+use crate::service::tasks::{Role, Task};
+use crate::{
+    Asker, BoxError, Config, Envelope, Flusher, Monitor, PeerChanges, Pid, Receiver,
+    ReconfigureError, SecretKey, Sender,
+};
+
+/// A running [`Service`](crate::Service), as the closure of [`run`](crate::Service::run) gets it.
+///
+/// A scope is `Copy`, so a `move` closure can take it along to another thread. As with
+/// [`thread::scope`], its threads can borrow the variables from outside the closure of `run`.
+///
+/// It has no channel of events, because each event goes to only one reader, and that is the
+/// service. Take them with [`on_event`](crate::Service::on_event).
+#[derive(Clone, Copy)]
+pub struct Scope<'scope, 'env: 'scope> {
+    /// The inbox, for a `select!` loop in place of [`serve`](Self::serve). Read it until it ends,
+    /// which is how such a loop learns of the stop. The example `election` does that.
+    ///
+    /// Such a loop gets every question, however late in the stop, so it must
+    /// [decline](Asker::decline) them itself if they take long.
+    pub inbox: &'scope Receiver<Envelope>,
+    /// The [outbox](crate::Mailbox::outbox). It stays open until the service's threads have ended.
+    pub outbox: &'scope Sender<Envelope>,
+    /// Asks and answers questions.
+    pub asker: &'scope Asker,
+    /// Reads the pids, the statistics and the state of each peer.
+    pub monitor: &'scope Monitor,
+    /// Waits until messages have arrived.
+    pub flusher: &'scope Flusher,
+    pub(super) shared: &'scope Shared,
+    threads: &'scope dyn Spawner<'scope>,
+    env: PhantomData<&'env mut &'env ()>,
+}
+
+impl<'scope> Scope<'scope, '_> {
+    pub(super) fn new(shared: &'scope Shared, threads: &'scope dyn Spawner<'scope>) -> Self {
+        Self {
+            inbox: &shared.mailbox.inbox,
+            outbox: &shared.mailbox.outbox,
+            asker: &shared.asker,
+            monitor: &shared.monitor,
+            flusher: &shared.flusher,
+            shared,
+            threads,
+            env: PhantomData,
+        }
+    }
+
+    /// Calls `handler` on this thread for each message in order. Returns when the service stops,
+    /// after the rest of the inbox.
+    ///
+    /// - **An error for a question** [refuses](Asker::refuse) it, and the service goes on. The
+    ///   caller gets the text of the error, so keep secrets out of it.
+    /// - **An error for any other message** stops the service, because nobody else would learn of
+    ///   it. If a peer's bad message must not stop you, log the error and return `Ok`.
+    /// - **A panic** refuses its question, and stops the service. Further questions are
+    ///   [declined](Asker::decline), so that they run elsewhere. The other messages in the inbox
+    ///   have nowhere else to go, so the handler still gets them. If a panic can leave your state
+    ///   broken, keep it in a `Mutex`, which the panic poisons.
+    ///
+    /// This call returns normally in each case, and [`run`](crate::Service::run) reports the
+    /// failure.
+    ///
+    /// The handler can put a question aside, but must then answer or decline it before the service
+    /// ends. While the handler waits for a peer, all other clients wait too, and two services can
+    /// [deadlock](crate::Mailbox#deadlocks). `answer` never waits, but `send` and `ask` can.
+    ///
+    /// ```
+    /// use std::collections::HashMap;
+    /// use raft_cluster::Scope;
+    ///
+    /// /// Counts the words that arrive as messages, and answers questions with their counts.
+    /// fn count_words(service: Scope, counts: &mut HashMap<String, u64>) {
+    ///     service.serve(|envelope| {
+    ///         let word = String::from_utf8_lossy(&envelope.msg).into_owned();
+    ///         if envelope.is_question() {
+    ///             let count = counts.get(&word).ok_or("no such word")?;
+    ///             service.asker.answer_json(&envelope, count)?;
+    ///         } else {
+    ///             *counts.entry(word).or_default() += 1;
+    ///         }
+    ///         Ok(())
+    ///     });
+    /// }
+    /// ```
+    #[track_caller]
+    pub fn serve(self, handler: impl FnMut(Envelope) -> Result<(), BoxError>) {
+        serving::run(self.shared, Task::of_caller(Role::Handler), handler);
+    }
+
+    /// Works like [`serve`](Self::serve), but on this many threads, of which the calling thread is
+    /// always one. Messages can therefore overtake each other. Returns once all threads are done.
+    #[track_caller]
+    #[doc(alias = "workers", alias = "pool")]
+    pub fn serve_parallel(
+        self,
+        threads: usize,
+        handler: impl Fn(Envelope) -> Result<(), BoxError> + Sync,
+    ) {
+        let task = Task::of_caller(Role::Handler);
+        let serve = || serving::run(self.shared, task, &handler);
+        thread::scope(|pool| {
+            for _ in 1..threads {
+                match pool.start_thread("service-handler") {
+                    Ok(thread) => thread.run(serve),
+                    Err(error) => self.shared.fail(Failure::error(task, error)),
+                }
+            }
+            serve();
+        });
+    }
+
+    /// Calls `work` on a new thread. Its error or panic stops the service, and `Ok` only ends the
+    /// thread.
+    ///
+    /// Nothing tells the thread to stop: the service waits for it, so it can finish its work. A
+    /// thread that empties a channel ends with that channel. Create the channel *within* the
+    /// closure of [`run`](crate::Service::run), whose return then drops the `Sender`:
+    ///
+    /// ```no_run
+    /// use std::fs::File;
+    /// use std::io::Write;
+    /// use raft_cluster::crossbeam_channel::bounded;
+    /// use raft_cluster::{Bytes, Config, Pid, Service, Stop};
+    ///
+    /// let config = Config::load("config.json")?;
+    /// let mut file = File::options().append(true).create(true).open("journal")?;
+    /// Service::new(&config, Pid::new(1), Stop::on_signals()?).run(|service| {
+    ///     let (queue, records) = bounded::<Bytes>(100);
+    ///     service.spawn(move || {
+    ///         for record in records {
+    ///             file.write_all(&record)?;
+    ///         }
+    ///         Ok(file.sync_all()?)
+    ///     });
+    ///     service.serve(|envelope| Ok(queue.send(envelope.msg)?));
+    ///     Ok(())
+    /// })?;
+    /// # Ok::<(), raft_cluster::BoxError>(())
+    /// ```
+    ///
+    /// For work that never ends by itself, use [`every`](Self::every). A thread that cannot be
+    /// woken, as in `accept` or a read of stdin, needs [`thread::spawn`]. The service does not wait
+    /// for that one, so a message that it sends during the stop can be lost without an error.
+    #[track_caller]
+    pub fn spawn(self, work: impl FnOnce() -> Result<(), BoxError> + Send + 'scope) {
+        let task = Task::of_caller(Role::Thread);
+        match self.threads.start_thread("service-thread") {
+            Ok(thread) => self.run_task(thread, task, work),
+            Err(error) => self.shared.fail(Failure::error(task, error)),
+        }
+    }
+
+    /// Calls `work` again and again on a new thread, with a pause of `interval` before each call.
+    /// Its error or panic ends the thread, and stops the service.
+    ///
+    /// When the closure of [`run`](crate::Service::run) has returned, the pause ends, and `work` is
+    /// called **one last time**. That call sees the effects of the last message, so a thread that
+    /// writes out a whole buffer each time loses nothing. It does not wait for the service's other
+    /// threads, though. To take work from them, or one item at a time, use a channel and
+    /// [`spawn`](Self::spawn).
+    ///
+    /// ```no_run
+    /// use std::sync::atomic::{AtomicU64, Ordering};
+    /// use std::time::Duration;
+    /// use raft_cluster::{Config, Envelope, Pid, Service, Stop};
+    ///
+    /// const COLLECTOR: Pid = Pid::new(2);
+    ///
+    /// let config = Config::load("config.json")?;
+    /// let unreported = &AtomicU64::new(0);
+    /// Service::new(&config, Pid::new(1), Stop::on_signals()?).run(|service| {
+    ///     service.every(Duration::from_secs(10), move || {
+    ///         let count = unreported.swap(0, Ordering::Relaxed);
+    ///         Ok(service.outbox.send(Envelope::json(COLLECTOR, &count)?)?)
+    ///     });
+    ///     service.serve(|_envelope| {
+    ///         unreported.fetch_add(1, Ordering::Relaxed);
+    ///         Ok(())
+    ///     });
+    ///     Ok(())
+    /// })?;
+    /// # Ok::<(), raft_cluster::BoxError>(())
+    /// ```
+    #[track_caller]
+    #[doc(alias = "tick", alias = "timer", alias = "interval")]
+    pub fn every(
+        self,
+        interval: Duration,
+        mut work: impl FnMut() -> Result<(), BoxError> + Send + 'scope,
+    ) {
+        let closure_ended = &self.shared.closure_ended;
+        self.spawn(move || {
+            while !closure_ended.opens_within(interval) {
+                work()?;
+            }
+            work()
+        });
+    }
+
+    /// Works like [`Server::outbox_to`](crate::Server::outbox_to).
+    pub fn outbox_to(self, pid: Pid) -> Option<Sender<Envelope>> {
+        self.shared.server.outbox_to(pid)
+    }
+
+    /// Works like [`Server::reconfigure`](crate::Server::reconfigure).
+    ///
+    /// # Errors
+    ///
+    /// If the change is not possible. Only log the error, or one bad file would stop the service.
+    pub fn reconfigure(self, config: &Config) -> Result<PeerChanges, ReconfigureError> {
+        self.shared.server.reconfigure(config)
+    }
+
+    /// Works like [`Server::reconfigure_with_key`](crate::Server::reconfigure_with_key).
+    ///
+    /// # Errors
+    ///
+    /// As for [`reconfigure`](Self::reconfigure).
+    pub fn reconfigure_with_key(
+        self,
+        config: &Config,
+        secret_key: SecretKey,
+    ) -> Result<PeerChanges, ReconfigureError> {
+        self.shared.server.reconfigure_with_key(config, secret_key)
+    }
+
+    /// Gives a thread its task, which counts as running as soon as this call returns.
+    pub(super) fn run_task(
+        self,
+        thread: IdleThread<'scope>,
+        task: Task,
+        work: impl FnOnce() -> Result<(), BoxError> + Send + 'scope,
+    ) {
+        let shared = self.shared;
+        let running = shared.tasks.enter(task);
+        thread.run(move || {
+            shared.attempt(task, work);
+            drop(running);
+        });
+    }
+}
+
+impl fmt::Debug for Scope<'_, '_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scope").field("pid", &self.monitor.pid()).finish_non_exhaustive()
+    }
+}

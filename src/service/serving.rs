@@ -1,0 +1,82 @@
+//! The loop of `serve`: it calls the handler, and decides what its errors and panics mean.
+
+use std::any::Any;
+use std::panic::{self, AssertUnwindSafe};
+
+use crate::service::error::{Failure, with_causes};
+use crate::service::shared::Shared;
+use crate::service::tasks::Task;
+use crate::{BoxError, Envelope, Pid};
+
+/// Calls `handler` for each envelope, until the inbox ends.
+pub(super) fn run(
+    shared: &Shared,
+    task: Task,
+    handler: impl FnMut(Envelope) -> Result<(), BoxError>,
+) {
+    let _running = shared.tasks.enter(task);
+    let mut serving = Serving { shared, task, handler };
+    while let Some(envelope) = shared.inbox.next() {
+        serving.handle(envelope);
+        // This loop only saves time, because `next` copies each envelope several times.
+        while let Ok(envelope) = shared.inbox.try_next() {
+            serving.handle(envelope);
+        }
+    }
+}
+
+struct Serving<'a, F> {
+    shared: &'a Shared,
+    task: Task,
+    handler: F,
+}
+
+impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
+    #[inline(always)]
+    fn handle(&mut self, envelope: Envelope) {
+        if envelope.is_question() {
+            return self.handle_question(&envelope);
+        }
+        let from = envelope.from;
+        match panic::catch_unwind(AssertUnwindSafe(|| (self.handler)(envelope))) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => self.shared.fail(Failure::error(self.describe(from), error)),
+            Err(payload) => self.handle_panic(from, &*payload),
+        }
+    }
+
+    fn handle_question(&mut self, question: &Envelope) {
+        if self.shared.inbox.declines_questions() {
+            return self.shared.inbox.decline(question);
+        }
+        match panic::catch_unwind(AssertUnwindSafe(|| (self.handler)(question.clone()))) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => self.refuse(question, &with_causes(&*error)),
+            Err(payload) => {
+                self.handle_panic(question.from, &*payload);
+                self.refuse(question, "the handler has panicked");
+            }
+        }
+    }
+
+    fn handle_panic(&self, from: Pid, payload: &(dyn Any + Send)) {
+        self.shared.inbox.decline_further_questions();
+        self.shared.fail(Failure::panic(self.describe(from), payload));
+    }
+
+    fn refuse(&self, question: &Envelope, reason: &str) {
+        // If this fails, the call times out instead, which also tells the caller.
+        let _ = self.shared.asker.refuse(question, reason);
+        let from = question.from;
+        let lines = &self.shared.refusal_lines;
+        if let Some(line) = lines.admit(format_args!("refuses a question of peer {from}: {reason}"))
+        {
+            self.shared.log.warn(&line);
+        }
+    }
+
+    #[cold]
+    fn describe(&self, from: Pid) -> String {
+        format!("{}, with a message from peer {from},", self.task)
+    }
+}

@@ -1,0 +1,125 @@
+//! What the threads of a service share: its server, and how its run has gone so far.
+
+use std::panic::{self, AssertUnwindSafe};
+use std::sync::{Mutex, PoisonError};
+
+use crate::service::error::{Failure, ServiceError, with_causes};
+use crate::service::inbox::Inbox;
+use crate::service::latch::Latch;
+use crate::service::log::{Log, Throttle};
+use crate::service::tasks::{Task, Tasks};
+use crate::{Asker, BoxError, Flusher, Loss, Mailbox, Monitor, Server};
+
+pub(super) struct Shared {
+    pub(super) server: Server,
+    /// It is kept until the server has shut down, so that no failure looks like a finish to the peers.
+    pub(super) mailbox: Mailbox,
+    pub(super) asker: Asker,
+    pub(super) monitor: Monitor,
+    pub(super) flusher: Flusher,
+    pub(super) inbox: Inbox,
+    pub(super) tasks: Tasks,
+    /// Whether the application takes care of the ordinary messages that are returned.
+    pub(super) allows_returned: bool,
+    /// Opens when the stop begins, for whatever reason.
+    pub(super) stopping: Latch,
+    /// Opens when the closure of `run` has returned or panicked.
+    pub(super) closure_ended: Latch,
+    pub(super) log: Log,
+    pub(super) refusal_lines: Throttle,
+    failure_lines: Throttle,
+    failures: Mutex<Failures>,
+}
+
+#[derive(Default)]
+struct Failures {
+    first: Option<Failure>,
+    further: u64,
+}
+
+impl Shared {
+    pub(super) fn new(mailbox: Mailbox, server: Server, allows_returned: bool) -> Self {
+        let asker = server.asker();
+        Self {
+            monitor: server.monitor(),
+            flusher: server.flusher(),
+            inbox: Inbox::new(mailbox.inbox.clone(), asker.clone()),
+            tasks: Tasks::default(),
+            stopping: Latch::default(),
+            closure_ended: Latch::default(),
+            log: Log::new(server.pid()),
+            refusal_lines: Throttle::default(),
+            failure_lines: Throttle::default(),
+            failures: Mutex::default(),
+            server,
+            mailbox,
+            asker,
+            allows_returned,
+        }
+    }
+
+    /// Calls the application's code. Its error or panic stops the service.
+    pub(super) fn attempt(&self, task: Task, work: impl FnOnce() -> Result<(), BoxError>) {
+        match panic::catch_unwind(AssertUnwindSafe(work)) {
+            Ok(result) => self.check(task, result),
+            Err(payload) => self.fail(Failure::panic(task, &*payload)),
+        }
+    }
+
+    /// Stops the service if the result is an error.
+    pub(super) fn check(&self, task: Task, result: Result<(), BoxError>) {
+        if let Err(error) = result {
+            self.fail(Failure::error(task, error));
+        }
+    }
+
+    /// Stops the service, and makes `run` fail.
+    pub(super) fn fail(&self, failure: Failure) {
+        let line = self.failure_lines.admit(format_args!("fails, because {}", failure.text));
+        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        match failures.first {
+            None => failures.first = Some(failure),
+            Some(_) => failures.further += 1,
+        }
+        drop(failures);
+        self.stopping.open();
+        if let Some(line) = line {
+            self.log.warn(&line);
+        }
+    }
+
+    /// Ends the drained server, and returns the result of `run`.
+    pub(super) fn shut_down(self) -> Result<(), ServiceError> {
+        self.inbox.abandon();
+        let ending = self.server.shutdown();
+
+        let failures = self.failures.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut parts = Vec::new();
+        let mut cause = None;
+        if let Some(first) = failures.first {
+            parts.push(first.text);
+            cause = first.cause;
+        }
+        if failures.further > 0 {
+            parts.push(format!("further failures: {}", failures.further));
+        }
+        parts.extend(self.inbox.describe_loss());
+        let report = match ending {
+            Ok(report) => {
+                // The server excuses a returned message whose event was taken, even by our log.
+                let is_lost =
+                    |loss: &&Loss| !self.allows_returned && matches!(loss, Loss::Returned { .. });
+                parts.extend(report.losses.iter().filter(is_lost).map(Loss::to_string));
+                Box::new(report)
+            }
+            Err(error) => {
+                parts.push(with_causes(&error));
+                error.report
+            }
+        };
+        if parts.is_empty() {
+            return Ok(());
+        }
+        Err(ServiceError { cause, report: Some(report), text: parts.join("; ") })
+    }
+}

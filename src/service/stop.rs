@@ -1,0 +1,97 @@
+//! Tells a service when to stop.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::service::latch::Latch;
+
+/// Tells a [`Service`](crate::Service) when to stop.
+///
+/// Clones are the same stop, so one of them can stop several services. A request cannot be taken
+/// back.
+#[derive(Clone, Default)]
+pub struct Stop {
+    pub(super) requested: Arc<Latch>,
+    /// Set by the signal handler itself, which cannot open the latch. `None` if this stop leaves
+    /// signals and the process alone.
+    signalled: Option<Arc<AtomicBool>>,
+}
+
+impl Stop {
+    /// Returns a stop that comes only at [`request`](Self::request). It has no effect on the rest
+    /// of the process, so it suits tests, and programs that handle signals themselves.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Returns a stop that also comes at SIGINT (Ctrl-C) or SIGTERM. Requires the feature
+    /// `signals`, which is on by default.
+    ///
+    /// **Call this once, in `main`, because it affects the whole process for good:**
+    ///
+    /// - These signals no longer end the process, even after the service has stopped.
+    /// - Ctrl-C after an earlier signal exits at once, with 130, and loses the inbox as a crash
+    ///   does. A second SIGTERM is ignored, because the command `timeout` sends two.
+    /// - A service with this stop exits the process if a handler or a thread is
+    ///   [stuck](crate::Service::stop_timeout) in its stop.
+    ///
+    /// In a container, call it before a slow setup, because process 1 misses the signals that it
+    /// does not handle yet. After a signal during the setup, the service does not start.
+    ///
+    /// # Errors
+    ///
+    /// If the process is out of threads or file descriptors.
+    #[cfg(feature = "signals")]
+    #[doc(alias = "SIGTERM", alias = "SIGINT", alias = "ctrl_c")]
+    pub fn on_signals() -> std::io::Result<Self> {
+        use signal_hook::consts::{SIGINT, SIGTERM};
+        use signal_hook::flag;
+        use signal_hook::iterator::Signals;
+
+        let mut signals = Signals::new([SIGINT, SIGTERM])?;
+        let signalled = Arc::new(AtomicBool::new(false));
+        // These actions run in order, so the first Ctrl-C checks the flag before it sets it.
+        flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&signalled))?;
+        flag::register(SIGINT, Arc::clone(&signalled))?;
+        flag::register(SIGTERM, Arc::clone(&signalled))?;
+
+        let stop = Self { requested: Arc::default(), signalled: Some(signalled) };
+        let requester = stop.clone();
+        crate::spawn::spawn("service-signals", move || {
+            signals.forever().next();
+            requester.request();
+        })?;
+        Ok(stop)
+    }
+
+    /// Begins the stop, and returns at once. Any thread can call this, also a handler.
+    pub fn request(&self) {
+        self.requested.open();
+    }
+
+    /// Returns whether [`request`](Self::request) was called, or a signal has arrived. Use it to
+    /// cut a long setup short, or to stop creating work. It stays `false` if a service stops for
+    /// another reason.
+    ///
+    /// Do not let it end a thread that empties a queue, because the rest of the inbox is handled
+    /// later. [`Scope::spawn`](crate::Scope::spawn) shows how such a thread ends.
+    pub fn is_requested(&self) -> bool {
+        self.is_signalled() || self.requested.is_open()
+    }
+
+    pub(super) fn is_signalled(&self) -> bool {
+        self.signalled.as_ref().is_some_and(|flag| flag.load(Ordering::SeqCst))
+    }
+
+    /// Returns whether the application has left the end of the process to this stop.
+    pub(super) fn owns_process(&self) -> bool {
+        self.signalled.is_some()
+    }
+}
+
+impl fmt::Debug for Stop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stop").field("is_requested", &self.is_requested()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,346 @@
+//! A service in a real process meets one mishap. Its ledger shows what it has handled, and its exit
+//! status whether anything was lost.
+
+use std::time::Duration;
+use std::{env, io, thread};
+
+use harness::{BOUND, Finished, Process, Signal, Site, wait_until};
+use raft_cluster::{BoxError, Bytes, Envelope, Mailbox, Pid, Results, Scope, Server, Service};
+
+use crate::process::{command, complaints, divert_to, entries};
+use crate::{ONE, THREE, TWO};
+
+const SERVICE: Pid = ONE;
+const CLIENT: Pid = TWO;
+/// A replica of the service, which does not run until a test starts it.
+const SPARE: Pid = THREE;
+
+/// Sets the program's `stop_timeout`, in seconds.
+const TIMEOUT_VARIABLE: &str = "SERVICE_TIMEOUT";
+/// Makes the program wait for a line on stdin before it calls `run`.
+const SETUP_VARIABLE: &str = "SERVICE_SETUP";
+
+/// Writes each message to its ledger on stdout, unless the message is an order to misbehave.
+fn program(mut service: Service, _: Pid) -> Result<(), BoxError> {
+    if let Ok(seconds) = env::var(TIMEOUT_VARIABLE) {
+        service = service.stop_timeout(Duration::from_secs(seconds.parse()?));
+    }
+    if env::var(SETUP_VARIABLE).is_ok() {
+        println!("setting up");
+        io::stdin().lines().next();
+    }
+    let service =
+        service.options(|server| server.linger(Duration::from_millis(500)).window(1 << 20));
+    service.run(|service| {
+        service.serve(|envelope| handle(service, &envelope));
+        println!("saved");
+        Ok(())
+    })?;
+    Ok(())
+}
+
+fn handle(service: Scope, envelope: &Envelope) -> Result<(), BoxError> {
+    let text = String::from_utf8(envelope.msg.to_vec())?;
+    match text.split_once(' ').unwrap_or((&text, "")) {
+        ("block", count) => {
+            let count = count.parse()?;
+            wait_until(|| service.inbox.len() >= count);
+            println!("blocked");
+            io::stdin().lines().next();
+        }
+        ("fail", _) => return Err("as ordered".into()),
+        ("panic", _) => panic!("as ordered"),
+        ("fail-thread", _) => service.spawn(|| Err("as ordered".into())),
+        ("hang-thread", _) => service.spawn(|| {
+            loop {
+                thread::park();
+            }
+        }),
+        ("forward", _) => service.outbox.send(Envelope::to(SPARE, text))?,
+        ("flush", _) => {
+            service.flusher.flush(SPARE, BOUND)?;
+            println!("flushed");
+        }
+        _ => println!("handled {text}"),
+    }
+    Ok(())
+}
+
+/// The program as a process, and a client within the test.
+struct Stage {
+    service: Process,
+    mailbox: Mailbox,
+    client: Server,
+    site: Site,
+}
+
+impl Stage {
+    fn new(variables: &[(&str, &str)]) -> Self {
+        divert_to(program);
+        let site = Site::of(&[1, 2, 3, 4, 5, 6, 7]);
+        let service = Process::spawn(command(&site, SERVICE).envs(variables.iter().copied()));
+        let (mailbox, client) = start(&site, CLIENT);
+        Self { service, mailbox, client, site }
+    }
+
+    fn send(&self, messages: impl IntoIterator<Item = impl Into<Bytes>>) {
+        for message in messages {
+            self.mailbox.outbox.send(Envelope::to(SERVICE, message)).unwrap();
+        }
+    }
+
+    /// Sends messages, and waits until they have entered the inbox.
+    fn deliver(&self, messages: impl IntoIterator<Item = impl Into<Bytes>>) {
+        self.send(messages);
+        self.client.flush(SERVICE, BOUND).unwrap();
+    }
+
+    /// Blocks the handler until [`release`](Self::release), and fills the inbox with `order`, 100
+    /// messages and 10 questions. Returns the results of the calls.
+    fn queue_behind(&self, order: &'static str) -> Results<()> {
+        self.deliver(["block 111", order]);
+        self.deliver(numbers(100));
+        let results = ask(&self.client, 10);
+        self.service.stdout.until("blocked");
+        results
+    }
+
+    fn release(&self) {
+        self.service.write_line("");
+    }
+
+    fn begin_stop(&self, signal: Signal) {
+        self.service.signal(signal);
+        self.service.stderr.until("stopping");
+    }
+
+    /// Starts the spare, and checks that it gets the questions of all these calls.
+    fn assert_spare_answers(&self, calls: &[Results<()>], count: usize) {
+        let (mailbox, spare) = start(&self.site, SPARE);
+        let asker = spare.asker();
+        for _ in 0..count {
+            asker.answer(&mailbox.inbox.recv_timeout(BOUND).unwrap(), "").unwrap();
+        }
+        let answerers: Vec<_> =
+            calls.iter().flatten().map(|((), result)| result.unwrap().from).collect();
+        assert_eq!(answerers, vec![SPARE; count]);
+    }
+
+    #[track_caller]
+    fn assert_exits_with(&mut self, code: i32) -> Finished {
+        let finished = self.service.finish();
+        assert_eq!(finished.code, Some(code), "{finished:#?}");
+        if code == 0 {
+            assert!(complaints(&finished.stderr, SERVICE).is_empty(), "{finished:#?}");
+        }
+        finished
+    }
+}
+
+fn start(site: &Site, pid: Pid) -> (Mailbox, Server) {
+    Server::builder(&site.config(), pid).peer_timeout(BOUND).start().unwrap()
+}
+
+fn numbers(count: usize) -> Vec<String> {
+    (0..count).map(|number| number.to_string()).collect()
+}
+
+/// Starts calls that can go to the service or to the spare.
+fn ask(client: &Server, count: usize) -> Results<()> {
+    let (caller, results) = client.asker().calls();
+    for _ in 0..count {
+        caller.start((), &[SERVICE, SPARE], "question", BOUND);
+    }
+    results
+}
+
+/// Checks that the ledger has the 100 messages in order, and that the program has saved its state
+/// afterwards. Returns how many questions it has handled.
+#[track_caller]
+fn assert_complete(finished: &Finished) -> usize {
+    let (questions, messages): (Vec<_>, Vec<_>) =
+        entries(&finished.stdout, "handled").into_iter().partition(|text| *text == "question");
+    assert_eq!(messages, numbers(100));
+    assert_eq!(finished.stdout.last().unwrap(), "saved");
+    questions.len()
+}
+
+/// Checks that the last line on stderr has all these parts.
+#[track_caller]
+fn assert_last_words(finished: &Finished, parts: &[&str]) {
+    let line = finished.stderr.last().unwrap();
+    assert!(parts.iter().all(|part| line.contains(part)), "{finished:#?}");
+}
+
+#[test]
+fn a_stop_with_900_queued_questions_fails_no_call_and_loses_no_message() {
+    let mut stage = Stage::new(&[(TIMEOUT_VARIABLE, "12")]);
+    stage.deliver(["block 1000"]);
+    // One server has at most 256 questions under way to a peer.
+    let clients = [4, 5, 6, 7].map(|pid| start(&stage.site, Pid::new(pid)));
+    let calls = clients.each_ref().map(|(_, client)| ask(client, 225));
+    stage.deliver(numbers(100));
+    stage.service.stdout.until("blocked");
+
+    stage.begin_stop(Signal::TERM);
+    stage.assert_spare_answers(&calls, 900);
+    stage.release();
+    assert_eq!(assert_complete(&stage.assert_exits_with(0)), 0);
+}
+
+#[test]
+fn an_error_in_the_handler_loses_only_its_message() {
+    let mut stage = Stage::new(&[]);
+    let _calls = stage.queue_behind("fail");
+    stage.release();
+
+    let finished = stage.assert_exits_with(1);
+    assert_eq!(assert_complete(&finished), 10);
+    assert_last_words(
+        &finished,
+        &["the handler at tests/service/mishaps.rs:", "peer 2", "failed: as ordered"],
+    );
+}
+
+#[test]
+fn a_panic_in_the_handler_loses_only_its_message_and_moves_the_questions_on() {
+    let mut stage = Stage::new(&[]);
+    let calls = stage.queue_behind("panic");
+    stage.release();
+
+    let finished = stage.assert_exits_with(1);
+    assert_eq!(assert_complete(&finished), 0);
+    assert_last_words(
+        &finished,
+        &["the handler at tests/service/mishaps.rs:", "panicked: as ordered"],
+    );
+    stage.assert_spare_answers(&[calls], 10);
+}
+
+#[test]
+fn a_failing_thread_stops_the_service_and_loses_nothing() {
+    let mut stage = Stage::new(&[]);
+    let _calls = stage.queue_behind("fail-thread");
+    stage.release();
+
+    let finished = stage.assert_exits_with(1);
+    assert_eq!(assert_complete(&finished), 10);
+    assert_last_words(
+        &finished,
+        &["the thread at tests/service/mishaps.rs:", "failed: as ordered"],
+    );
+}
+
+#[test]
+fn a_stuck_handler_is_named_and_fails_no_waiting_call() {
+    let mut stage = Stage::new(&[(TIMEOUT_VARIABLE, "6")]);
+    let calls = stage.queue_behind("never handled");
+    stage.begin_stop(Signal::TERM);
+
+    let finished = stage.assert_exits_with(1);
+    assert_last_words(
+        &finished,
+        &[
+            "stuck in the handler at tests/service/mishaps.rs:",
+            "101 messages in the inbox stayed unread",
+        ],
+    );
+    stage.assert_spare_answers(&[calls], 10);
+}
+
+#[test]
+fn a_stuck_thread_is_named_and_cannot_keep_the_process_alive() {
+    let mut stage = Stage::new(&[(TIMEOUT_VARIABLE, "1")]);
+    stage.deliver(["hang-thread"]);
+    stage.deliver(numbers(100));
+    let handled = stage.service.stdout.until("handled 99");
+    assert_eq!(entries(&handled, "handled"), numbers(100));
+    stage.begin_stop(Signal::TERM);
+
+    let finished = stage.assert_exits_with(1);
+    assert_eq!(finished.stdout, ["saved"]);
+    assert_last_words(&finished, &["stuck in the thread at tests/service/mishaps.rs:"]);
+}
+
+#[test]
+fn a_dead_peer_fails_the_stop_by_the_messages_that_it_lacks() {
+    let mut stage = Stage::new(&[]);
+    let (_sink, spare) = start(&stage.site, SPARE);
+    stage.deliver(["forward", "flush"]);
+    stage.service.stdout.until("flushed");
+    spare.abort();
+    stage.service.stderr.until("is down");
+    stage.deliver(["forward"; 3]);
+    stage.deliver(numbers(100));
+    stage.begin_stop(Signal::TERM);
+
+    let finished = stage.assert_exits_with(1);
+    assert_complete(&finished);
+    assert_last_words(&finished, &["peer 3 has not acknowledged 3 messages"]);
+}
+
+#[test]
+fn a_forwarder_fails_if_an_outage_has_returned_its_messages() {
+    let mut stage = Stage::new(&[]);
+    let (_old_sink, spare) = start(&stage.site, SPARE);
+    stage.service.stderr.until("peer 3 is up");
+    drop(spare);
+    // This is more than the window holds.
+    stage.deliver(vec![format!("forward {}", "x".repeat(200_000)); 20]);
+    let warning = stage.service.stderr.after("is losing messages");
+    assert!(warning.contains("linger") && warning.contains("OnOutage::Wait"), "{warning}");
+
+    let (sink, _spare) = start(&stage.site, SPARE);
+    sink.inbox.recv_timeout(BOUND).unwrap();
+    stage.deliver(["last"]);
+    stage.service.stdout.until("handled last");
+    stage.begin_stop(Signal::TERM);
+    let finished = stage.assert_exits_with(1);
+    let lost = 20 - 1 - sink.inbox.len();
+    assert_last_words(&finished, &[&format!("{lost} messages to 3 returned")]);
+}
+
+#[test]
+fn signals_during_the_start_lose_no_message() {
+    let mut stage = Stage::new(&[(SETUP_VARIABLE, "")]);
+    stage.send(numbers(100));
+    stage.service.stdout.until("setting up");
+    stage.service.signal(Signal::TERM);
+    stage.release();
+    let mut ledger = stage.assert_exits_with(0).stdout;
+
+    // Now the signal races with the start of the server.
+    for signal in [Signal::TERM, Signal::INT].repeat(5) {
+        stage.service = Process::spawn(command(&stage.site, SERVICE).env(SETUP_VARIABLE, ""));
+        stage.service.stdout.until("setting up");
+        stage.release();
+        stage.service.signal(signal);
+        ledger.extend(stage.assert_exits_with(0).stdout);
+    }
+
+    stage.service = Process::spawn(&mut command(&stage.site, SERVICE));
+    stage.deliver(["100"]);
+    stage.begin_stop(Signal::TERM);
+    ledger.extend(stage.assert_exits_with(0).stdout);
+    assert_eq!(entries(&ledger, "handled"), numbers(101));
+}
+
+#[test]
+fn a_second_sigterm_loses_nothing() {
+    let mut stage = Stage::new(&[]);
+    let _calls = stage.queue_behind("block 0");
+    stage.begin_stop(Signal::TERM);
+    stage.service.signal(Signal::TERM);
+    stage.release();
+    stage.release();
+    assert_eq!(assert_complete(&stage.assert_exits_with(0)), 10);
+}
+
+#[test]
+fn a_second_ctrl_c_quits_at_once() {
+    let mut stage = Stage::new(&[]);
+    let _calls = stage.queue_behind("never handled");
+    stage.begin_stop(Signal::INT);
+    stage.service.signal(Signal::INT);
+    stage.assert_exits_with(130);
+}
