@@ -16,24 +16,19 @@
 //!
 //! Server 1 stores its term and its vote in `election-1.json`.
 //!
-//! A copy of this file needs the crates `raft-cluster`, `signal-hook`, `fastrand`, `serde_json`,
-//! and `serde` with its feature `derive`.
+//! A copy of this file needs the crates `raft-cluster`, `fastrand`, `serde_json`, and `serde` with
+//! its feature `derive`.
 
 use std::collections::BTreeSet;
+use std::env;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
-use std::{env, thread};
 
 use raft_cluster::crossbeam_channel::{at, select};
-use raft_cluster::{BoxError, Config, Envelope, Event, Pid, Recipient, Sender, Server};
+use raft_cluster::{BoxError, Config, Envelope, Pid, Recipient, Scope, Sender, Service, Stop};
 use serde::{Deserialize, Serialize};
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::flag;
-use signal_hook::iterator::Signals;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
@@ -42,25 +37,27 @@ const MIN_ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 /// server that really is this far behind catches up in several steps.
 const MAX_TERM_STEP: u64 = 1_000_000;
 
-/// How long a graceful stop may take. Docker kills a process after 10 s.
-const STOP_TIMEOUT: Duration = Duration::from_secs(8);
-
 fn main() -> Result<(), BoxError> {
     let pid: Pid = env::args().nth(1).ok_or("usage: election PID")?.parse()?;
     let config = Config::load("config.json")?;
-    let signals = Signals::new([SIGINT, SIGTERM])?;
-    let (mailbox, server) = Server::start(&config, pid)?;
-    drain_on_signal(signals, &server)?;
+    let quorum = config.pids().len() / 2 + 1;
+    Service::new(&config, pid, Stop::on_signals()?).run(|service| elect(service, quorum))?;
+    Ok(())
+}
 
-    // Load the state only now. This process holds the server's address, so its predecessor can
-    // cast no more votes.
+/// Takes part in the elections until the service stops.
+fn elect(service: Scope, quorum: usize) -> Result<(), BoxError> {
+    // Most services load their state before they start, so that a failure loses no messages. Raft
+    // tolerates that loss, but not a forgotten vote. Now that this process holds the server's
+    // address, its predecessor can cast no more votes.
+    let pid = service.monitor.pid();
     let path = PathBuf::from(format!("election-{pid}.json"));
     let state = PersistentState::load(&path)
         .map_err(|error| format!("cannot load {}: {error}", path.display()))?;
     let mut election = Election {
         pid,
-        quorum: config.pids().len() / 2 + 1,
-        outbox: mailbox.outbox.clone(),
+        quorum,
+        outbox: service.outbox.clone(),
         path,
         state,
         role: Role::Follower { leader: None },
@@ -68,24 +65,16 @@ fn main() -> Result<(), BoxError> {
     };
     loop {
         select! {
-            recv(mailbox.inbox) -> envelope => {
-                let Ok(envelope) = envelope else { break }; // a signal has ended the inbox
+            recv(service.inbox) -> envelope => {
+                let Ok(envelope) = envelope else { return Ok(()) }; // the stop has ended the inbox
                 match envelope.parse_json() {
                     Ok(message) => election.handle_message(envelope.from, message)?,
                     Err(error) => eprintln!("server {} sent a bad message: {error}", envelope.from),
                 }
             }
             recv(at(election.deadline)) -> _ => election.handle_timeout()?,
-            recv(server.events()) -> event => match event {
-                // Raft tolerates lost messages, and a dead peer loses every heartbeat.
-                Ok(Event::Returned { .. } | Event::Missed { .. }) => {}
-                Ok(event) => eprintln!("{event}"),
-                Err(_) => break, // the server has ended, and `shutdown` says why
-            },
         }
     }
-    server.shutdown()?;
-    Ok(())
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -264,23 +253,4 @@ impl PersistentState {
         let directory = File::open(path.with_file_name("."))?;
         directory.sync_all()
     }
-}
-
-/// Drains the server at the first signal, which ends the inbox after the messages that it holds.
-///
-/// A second Ctrl-C ends the process at once. A second SIGTERM does not, because the command
-/// `timeout` sends two.
-fn drain_on_signal(mut signals: Signals, server: &Server) -> io::Result<()> {
-    let is_stopping = Arc::new(AtomicBool::new(false));
-    // These actions run in order, so the first Ctrl-C checks the flag before it sets it.
-    flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
-    flag::register(SIGINT, Arc::clone(&is_stopping))?;
-    flag::register(SIGTERM, is_stopping)?;
-    let drainer = server.drainer();
-    thread::spawn(move || {
-        signals.forever().next();
-        drainer.drain(STOP_TIMEOUT);
-        eprintln!("stopping; press Ctrl-C to quit at once");
-    });
-    Ok(())
 }

@@ -20,8 +20,10 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let path = folder.path().display().to_string();
     let config = config(&path, key_one.public_key(), key_two.public_key())?;
 
-    let start =
-        |config, pid, key: &SecretKey| Server::builder(config, pid).secret_key(key.clone()).start();
+    let start = |config, pid, key: &SecretKey| {
+        // The short linger time lets the intruder give up soon.
+        Server::builder(config, pid).secret_key(key.clone()).linger(Duration::from_secs(1)).start()
+    };
     // A server does not start with the secret key of another server.
     if let Err(error) = start(&config, TWO, &key_one) {
         println!("server 2 does not start: {error}");
@@ -38,7 +40,6 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     if let Some(Event::Rejected { reason, .. }) = rejected {
         println!("rejected: {reason}");
     }
-    intruder_server.drain(Duration::from_secs(1));
     if let Err(error) = intruder_server.shutdown() {
         println!("the intruder gives up: {error}");
     }

@@ -11,7 +11,7 @@ use crate::threads::request::Request;
 use crate::wait;
 
 /// Lets another thread begin a graceful stop, usually one that waits for a signal.
-/// [`Server::drainer`](crate::Server::drainer) returns one.
+/// [`Server::drainer`](crate::Server::drainer) returns one. A [`Service`](crate::Service) needs none.
 ///
 /// Unlike an [`Asker`](crate::Asker), a drainer does not count as an outbox, so it never keeps the
 /// inbox from ending.

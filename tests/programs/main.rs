@@ -1,4 +1,4 @@
-//! Runs the four examples that users start from as processes, beside peers that misbehave.
+//! Runs the three examples that users start from as processes, beside peers that misbehave.
 //!
 //! With `--test programs`, Cargo does not rebuild the examples: see [`harness::example`].
 
@@ -30,20 +30,10 @@ table! {
         stops_beside_a_dead_peer,
         handles_its_whole_inbox_before_it_stops,
         fails_if_its_handler_panics,
-        does_not_quit_at_the_first_ctrl_c,
-        quits_at_a_second_ctrl_c,
-        ignores_a_second_sigterm,
-    }
-    workers: Workers {
-        survives_junk,
-        survives_a_flood,
-        survives_a_restart_of_its_peer,
-        stops_beside_a_peer_that_never_reads,
-        stops_beside_a_dead_peer,
-        handles_its_whole_inbox_before_it_stops,
-        fails_if_its_handler_panics,
         #[ignore = "slow; `.ci/nightly` runs it"]
-        fails_its_stop_if_one_handler_hangs,
+        fails_its_stop_if_its_handler_hangs,
+        #[cfg(target_os = "linux")]
+        loses_no_message_if_its_start_lacks_threads,
         does_not_quit_at_the_first_ctrl_c,
         quits_at_a_second_ctrl_c,
         ignores_a_second_sigterm,

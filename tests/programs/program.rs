@@ -1,4 +1,4 @@
-//! Starts, exercises and stops each of the four programs in its own way.
+//! Starts, exercises and stops each of the three programs in its own way.
 
 use std::io::{self, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -23,7 +23,6 @@ pub fn flood() -> impl Iterator<Item = String> {
 #[derive(Clone, Copy, PartialEq)]
 pub enum Program {
     Service,
-    Workers,
     Producer,
     Election,
 }
@@ -32,7 +31,6 @@ impl Program {
     pub fn command(self, site: &Site) -> Command {
         let name = match self {
             Self::Service => "service",
-            Self::Workers => "workers",
             Self::Producer => "producer",
             Self::Election => "election",
         };
@@ -50,11 +48,11 @@ impl Program {
         Running { process: Process::adopt(child), program: self, input, term: 0 }
     }
 
-    /// Returns the exit code after a failure. It is 101 if the main thread has panicked.
+    /// Returns the exit code after a failure. It is 101 if the closure of `run` has panicked.
     pub fn failure_code(self) -> i32 {
         match self {
-            Self::Service | Self::Election => 101,
-            Self::Workers | Self::Producer => 1,
+            Self::Election => 101,
+            Self::Service | Self::Producer => 1,
         }
     }
 }
@@ -71,7 +69,7 @@ impl Running {
     /// Checks that the program still does its job for this peer.
     pub fn assert_works(&mut self, peer: &Peer) {
         match self.program {
-            Program::Service | Program::Workers => {
+            Program::Service => {
                 let answer = peer.server.asker().ask(PROGRAM, "hello", BOUND).unwrap();
                 assert_eq!(answer.msg, "HELLO");
             }
@@ -121,7 +119,9 @@ impl Running {
         }
         let finished = self.assert_exits_with(0);
         for line in &finished.stderr {
-            assert!(!line.contains("raft-cluster:") && !line.contains("returned"), "{line}");
+            // Events and the beginning of the stop have a colon after the pid, unlike warnings.
+            let rest = line.trim_start_matches(&format!("raft-cluster: server {PROGRAM}: "));
+            assert!(!rest.contains("raft-cluster:") && !rest.contains("returned"), "{line}");
         }
     }
 

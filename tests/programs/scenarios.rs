@@ -85,7 +85,7 @@ pub fn stops_beside_a_dead_peer(program: Program) {
 /// Only `producer` may fail this stop, because only its messages must arrive.
 fn stop_beside_an_unresponsive_peer(program: Program, mut running: Running) {
     match program {
-        Program::Service | Program::Workers => running.assert_stops_cleanly(),
+        Program::Service => running.assert_stops_cleanly(),
         Program::Producer => {
             running.feed_until_stalled(flood());
             running.assert_stop_fails("stopped before the end of the input");
@@ -102,7 +102,9 @@ pub fn fails_its_stop_if_its_last_line_is_undelivered(program: Program) {
     let site = Site::of(&[1, 2]);
     let _peer = Peer::start_stuck(&site);
     let mut running = program.start(&site);
-    running.feed_until_stalled(flood().take(1));
+    running.write("the last line\n");
+    running.end_input();
+    running.process.stderr.until("has acknowledged nothing");
     running.assert_stop_fails("peer 1 has not acknowledged 1 message");
 }
 
@@ -133,13 +135,22 @@ pub fn fails_if_its_handler_panics(program: Program) {
     assert!(finished.text().contains("panicked"), "{finished:?}");
 }
 
-pub fn fails_its_stop_if_one_handler_hangs(program: Program) {
+pub fn fails_its_stop_if_its_handler_hangs(program: Program) {
     let site = Site::of(&[1, 2]);
     let peer = Peer::start(&site);
-    let (mut running, _output) = start_with_blocked_output(program, &site);
+    let (running, _output) = start_with_blocked_output(program, &site);
     peer.deliver([printed_message()]);
-    running.assert_works(&peer);
-    running.assert_stop_fails("a worker has not stopped in time");
+    running.assert_stop_fails("stuck in the handler at examples/service.rs:");
+}
+
+/// The server starts last, so a process that lacks threads has accepted no message.
+#[cfg(target_os = "linux")]
+pub fn loses_no_message_if_its_start_lacks_threads(program: Program) {
+    let site = Site::of(&[1, 2]);
+    let peer = Peer::start(&site);
+    peer.send("the only message");
+    let limit = harness::ThreadLimit::compile();
+    limit.assert_clean_failures(program.command(&site), "the only message", 1);
 }
 
 pub fn fails_if_its_input_is_unreadable(program: Program) {
@@ -236,7 +247,7 @@ pub fn ignores_a_second_sigterm(program: Program) {
 /// stop.
 fn signal_twice(program: Program, running: &mut Running, peer: &Peer, signal: Signal) {
     match program {
-        Program::Producer => running.feed_until_stalled(flood().take(1)),
+        Program::Producer => running.feed_until_stalled(flood()),
         _ => peer.deliver(vec![printed_message(); 10]),
     }
     running.process.signal(signal);
