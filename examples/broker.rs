@@ -16,14 +16,14 @@
 //! client has left. In production, workers and broker would keep running, to survive an outage or a
 //! late start, and the client would retry after an error.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::error::Error;
 use std::process::{self, Command};
 use std::time::Duration;
 use std::{env, thread};
 
 use raft_cluster::crossbeam_channel::select;
-use raft_cluster::{Config, Envelope, Event, Incarnation, Mailbox, Pid, Server};
+use raft_cluster::{Config, Envelope, Event, PeerState, Pid, Server};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -83,80 +83,56 @@ fn run_client(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// A worker process that is up.
-struct Worker {
-    incarnation: Incarnation,
-    /// The task that the worker is running. A worker gets only one task at a time, so faster
-    /// workers get more tasks, and tasks for a slow worker cannot pile up and block the outbox.
-    task: Option<Task>,
-}
-
-/// A client's question that a worker is working on.
-struct Task {
-    /// The id that the broker assigns each time it hands out the task. The broker cannot use the
-    /// question's `msg_id`, because questions from two clients can have the same `msg_id`.
-    id: i64,
-    question: Envelope,
-}
-
 /// Passes questions to idle workers, and their results back, until the client leaves.
 fn run_broker(config: &Config) -> Result<()> {
-    let (Mailbox { outbox, inbox, .. }, server) = Server::start(config, BROKER)?;
+    let (mailbox, server) = Server::start(config, BROKER)?;
     let asker = server.asker();
+    let (caller, results) = asker.calls::<(Pid, Envelope)>();
     let mut waiting = VecDeque::new();
-    let mut workers = BTreeMap::<Pid, Worker>::new();
-    let mut last_id = 0;
+    // A worker gets only one task at a time, so faster workers get more tasks.
+    let mut busy = BTreeSet::new();
     loop {
         select! {
-            // The book advises `stats_of`, because a list built from events can go stale. Here
-            // the list stays correct: the broker never removes a peer, and no event is dropped,
-            // because this loop is their only reader and never blocks for long.
-            recv(server.events()) -> event => match event? {
-                Event::Left { peer: CLIENT, .. } => return Ok(()),
-                Event::Up { peer, incarnation, .. } if WORKERS.contains(&peer) => {
-                    workers.insert(peer, Worker { incarnation, task: None });
+            // Any other event only wakes this loop, because a worker may have come up.
+            recv(server.events()) -> event => {
+                if let Event::Left { peer: CLIENT, .. } = event? {
+                    return Ok(());
                 }
-                Event::Down { peer, .. }
-                | Event::Restarted { peer, .. }
-                | Event::Left { peer, .. }
-                | Event::OneWay { peer, .. } => {
-                    if let Some(task) = workers.remove(&peer).and_then(|worker| worker.task) {
-                        println!("worker {peer} is gone, so its task waits again");
-                        waiting.push_front(task.question);
-                    }
-                }
-                _ => {}
-            },
-            recv(inbox) -> envelope => {
+            }
+            recv(mailbox.inbox) -> envelope => {
                 let envelope = envelope?;
                 if envelope.is_question() {
                     waiting.push_back(envelope);
-                } else if let Some(task) = take_task(&mut workers, &envelope) {
+                }
+            }
+            recv(results) -> result => {
+                let ((worker, question), result) = result?;
+                busy.remove(&worker);
+                match result {
                     // This fails if the result is too large, or too many are queued for the client.
-                    if let Err(error) = asker.answer(&task.question, envelope.msg) {
+                    Ok(answer) => if let Err(error) = asker.answer(&question, answer.msg) {
                         eprintln!("a result was dropped: {error}");
+                    },
+                    Err(error) => {
+                        println!("worker {worker} is gone, so its task waits again: {error}");
+                        waiting.push_front(question);
                     }
                 }
             }
         }
         // Drop the questions that have timed out, or they would pile up while no worker is idle.
         waiting.retain(|question| asker.is_awaited(question));
-        for (pid, worker) in workers.iter_mut().filter(|(_, worker)| worker.task.is_none()) {
+        for worker in WORKERS {
+            let is_up = server.stats_of(worker).is_some_and(|peer| peer.state == PeerState::Up);
+            if !is_up || busy.contains(&worker) {
+                continue;
+            }
             let Some(question) = waiting.pop_front() else { break };
-            last_id += 1;
-            let envelope = Envelope::to(*pid, question.msg.clone()).with_id(last_id);
-            // If the worker dies, the broker reassigns the task. `for_incarnation` keeps the
-            // restarted worker from receiving it too.
-            outbox.send(envelope.for_incarnation(worker.incarnation))?;
-            worker.task = Some(Task { id: last_id, question });
+            busy.insert(worker);
+            let task = question.msg.clone();
+            caller.start((worker, question), &[worker], task, TIMEOUT);
         }
     }
-}
-
-/// Returns the task that a result belongs to, unless that task was reassigned in the meantime.
-fn take_task(workers: &mut BTreeMap<Pid, Worker>, result: &Envelope) -> Option<Task> {
-    let worker = workers.get_mut(&result.from)?;
-    worker.task.take_if(|task| task.id == result.msg_id)
 }
 
 /// Runs a worker in a process of its own, and starts it again after each staged crash.
@@ -178,6 +154,7 @@ fn supervise(config: &Config, pid: Pid) -> Result<()> {
 /// Squares numbers until the broker is gone.
 fn run_worker(config: &Config, pid: Pid) -> Result<()> {
     let (mailbox, server) = Server::start(config, pid)?;
+    let asker = server.asker();
     let mut tasks = 0;
     loop {
         select! {
@@ -187,8 +164,7 @@ fn run_worker(config: &Config, pid: Pid) -> Result<()> {
                 if tasks == 10 {
                     process::exit(CRASHED);
                 }
-                let result = square(&task);
-                mailbox.outbox.send(task.reply_json(&result)?)?;
+                asker.answer_json(&task, &square(&task))?;
             }
             // Stop once the broker is gone, even if a task is waiting: nobody would get the result.
             recv(server.events()) -> event => match event? {
