@@ -66,7 +66,7 @@ impl fmt::Debug for Driver {
 
 fn run_timer(network: &Mutex<Network>, start: Instant, wake_ups: &Receiver<()>) {
     let mut timeout = Duration::MAX;
-    while wait::recv_timeout(&wake_ups, timeout) != Err(RecvTimeoutError::Disconnected) {
+    while wait::recv_timeout(wake_ups, timeout) != Err(RecvTimeoutError::Disconnected) {
         let mut network = network.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Time::after_start(start.elapsed());
         while network.deliver(now).is_some() {}

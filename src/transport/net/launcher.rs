@@ -8,6 +8,7 @@ use super::attempt::{Attempt, AttemptResult};
 use crate::spawn::spawn;
 use crate::trace::Scope;
 use crate::transport::Timeouts;
+use crate::wait;
 
 /// How many connection attempts may wait for the standby thread, which runs them when no new thread
 /// can be spawned. Further attempts fail, and are retried later.
@@ -39,7 +40,7 @@ impl Launcher {
     pub(crate) fn new(notify: Sender<()>) -> io::Result<Self> {
         let (standby, launches) = bounded::<Launch>(CAPACITY);
         spawn("connect-standby", move || {
-            for launch in launches {
+            while let Ok(launch) = wait::recv(&launches) {
                 launch.run();
             }
         })?;
