@@ -3,10 +3,9 @@
 use std::thread;
 
 use anyhow::Result;
-use crossbeam_channel::{never, select};
 use lab::BOUND;
-use lab::servers::{ONE, Servers, TWO};
-use raft_cluster::{Asker, BusyPoll};
+use lab::servers::{ONE, Servers, TWO, secret_key};
+use raft_cluster::{Asker, BusyPoll, Service, Stop};
 use serde::{Deserialize, Serialize};
 
 use crate::load::{Load, REQUEST};
@@ -39,15 +38,11 @@ pub fn measure(settings: Settings, load: Load) -> Result<f64> {
     }
     let busy_poll = if settings.polls { BusyPoll::default() } else { BusyPoll::Never };
     let (_mailbox, client) = servers.start_with(ONE, |builder| builder.busy_poll(busy_poll))?;
-    let (mailbox, service) = servers.start_with(TWO, |builder| builder.busy_poll(busy_poll))?;
-    thread::spawn(move || {
-        let asker = service.asker();
-        let nothing = never::<()>();
-        loop {
-            let question = mailbox.inbox.try_recv().or_else(|_| select! { recv(mailbox.inbox) -> it => it, recv(nothing) -> _ => unreachable!() }).unwrap();
-            asker.answer(&question, question.msg.clone()).expect("the answer fits");
-        }
+    let service = Service::new(&servers.config()?, TWO, Stop::new()).options(|builder| {
+        let builder = builder.busy_poll(busy_poll);
+        if settings.has_keys { builder.secret_key(secret_key(TWO)) } else { builder }
     });
+    thread::spawn(move || echo(service).expect("the service runs"));
 
     let asker = client.asker();
     // Waits for the connections.
@@ -56,6 +51,14 @@ pub fn measure(settings: Settings, load: Load) -> Result<f64> {
         Calls::Ask => ask_from_threads(&asker, load),
         Calls::Caller => call_from_one_thread(&asker, load),
     }
+}
+
+fn echo(service: Service<'_>) -> Result<()> {
+    service.run(|service| {
+        service.serve(|question| Ok(service.asker.answer(&question, question.msg.clone())?));
+        Ok(())
+    })?;
+    Ok(())
 }
 
 fn ask_from_threads(asker: &Asker, load: Load) -> Result<f64> {
