@@ -14,7 +14,6 @@ mod sim;
 mod status;
 mod wire;
 
-use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
@@ -23,13 +22,14 @@ use crossbeam_channel::{RecvError, RecvTimeoutError, SendError, TryRecvError};
 pub use self::error::{BoxError, JobError};
 use crate::config::Config;
 use crate::id::{Pid, list};
-use crate::job::error::{Failure, with_causes};
+use crate::job::error::Failure;
 use crate::job::protocol::{Protocol, Return, Settings};
 use crate::job::relay::Relay;
 use crate::job::status::Manifest;
 use crate::link::OnOutage;
 use crate::message::Envelope;
 use crate::server::{Builder, Mailbox, Server};
+use crate::text::{describe_panic, with_causes};
 
 /// The linger time of a job's server: how long its `shutdown` waits for acknowledgements. It can be
 /// short, because the job has already waited for the peers to learn the outcome.
@@ -294,13 +294,4 @@ fn is_recv_error(error: &BoxError) -> bool {
     error.is::<RecvError>()
         || error.downcast_ref() == Some(&RecvTimeoutError::Disconnected)
         || error.downcast_ref() == Some(&TryRecvError::Disconnected)
-}
-
-fn describe_panic(payload: &(dyn Any + Send)) -> String {
-    let formatted = payload.downcast_ref::<String>().map(String::as_str);
-    let literal = payload.downcast_ref::<&str>().copied();
-    match formatted.or(literal) {
-        Some(message) => format!("panicked: {message}"),
-        None => "panicked".to_owned(),
-    }
 }

@@ -1,5 +1,9 @@
-//! Text from outside: as editors save it, and as peers send it.
+//! Text from outside the library: files as editors save them, and the errors and panics of
+//! applications and peers.
 
+use std::any::Any;
+use std::error::Error;
+use std::iter;
 use std::ops::{Index, RangeFrom};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -28,4 +32,20 @@ pub(crate) fn escape_control(text: &str) -> String {
         }
     }
     escaped
+}
+
+/// Returns the message of an error and all its causes, separated by colons.
+pub(crate) fn with_causes(error: &dyn Error) -> String {
+    let causes = iter::successors(error.source(), |&cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}
+
+/// Returns "panicked", followed by the panic's message if it has one.
+pub(crate) fn describe_panic(payload: &(dyn Any + Send)) -> String {
+    let formatted = payload.downcast_ref::<String>().map(String::as_str);
+    let literal = payload.downcast_ref::<&str>().copied();
+    match formatted.or(literal) {
+        Some(message) => format!("panicked: {message}"),
+        None => "panicked".to_owned(),
+    }
 }

@@ -63,6 +63,16 @@ pub(crate) fn warn_loudly(warning: &str) {
     let _ = write_without_waiting(io::stderr(), format!("raft-cluster: {warning}\n").as_bytes());
 }
 
+/// Returns whether the application has installed a `tracing` subscriber for this thread.
+pub(crate) fn has_subscriber() -> bool {
+    #[cfg(feature = "tracing")]
+    return !tracing::dispatcher::get_default(
+        tracing::Dispatch::is::<tracing::subscriber::NoSubscriber>,
+    );
+    #[cfg(not(feature = "tracing"))]
+    false
+}
+
 /// Returns whether a subscriber has taken the warning.
 #[cfg(feature = "tracing")]
 fn log_warning(warning: &str) -> bool {

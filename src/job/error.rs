@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::fmt::{self, Display, Formatter};
-use std::iter;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -116,12 +115,6 @@ impl Display for Failure {
         let message = format!("server {} {}", self.server, escape_control(&self.reason));
         f.write_str(&message)
     }
-}
-
-/// Returns the message of an error and all its causes, separated by colons.
-pub(super) fn with_causes(error: &dyn Error) -> String {
-    let causes = iter::successors(error.source(), |&cause| cause.source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
 #[cfg(test)]

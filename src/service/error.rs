@@ -2,9 +2,9 @@
 
 use std::any::Any;
 use std::error::Error;
-use std::{fmt, iter};
+use std::fmt;
 
-use crate::text::escape_control;
+use crate::text::{describe_panic, escape_control, with_causes};
 use crate::{BoxError, FinalReport};
 
 /// Why a [`Service`](crate::Service) has failed.
@@ -57,18 +57,7 @@ impl Failure {
     }
 
     pub(super) fn panic(who: impl fmt::Display, payload: &(dyn Any + Send)) -> Self {
-        let formatted = payload.downcast_ref::<String>().map(String::as_str);
-        let literal = payload.downcast_ref::<&str>().copied();
-        let text = match formatted.or(literal) {
-            Some(message) => format!("{who} panicked: {}", escape_control(message)),
-            None => format!("{who} panicked"),
-        };
+        let text = format!("{who} {}", escape_control(&describe_panic(payload)));
         Self { text, cause: None }
     }
-}
-
-/// Returns the message of an error and all its causes, separated by colons.
-pub(super) fn with_causes(error: &dyn Error) -> String {
-    let causes = iter::successors(error.source(), |&cause| cause.source());
-    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }

@@ -56,10 +56,7 @@ impl Log {
     }
 
     fn print_without_subscriber(&self, line: &str) {
-        #[cfg(feature = "tracing")]
-        if !tracing::dispatcher::get_default(
-            tracing::Dispatch::is::<tracing::subscriber::NoSubscriber>,
-        ) {
+        if trace::has_subscriber() {
             return;
         }
         // Without a subscriber, this writes to stderr, and never blocks.

@@ -3,9 +3,10 @@
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 
-use crate::service::error::{Failure, with_causes};
+use crate::service::error::Failure;
 use crate::service::shared::Shared;
 use crate::service::tasks::Task;
+use crate::text::with_causes;
 use crate::{BoxError, Envelope, Pid};
 
 /// Calls `handler` for each envelope, until the inbox ends.

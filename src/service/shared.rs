@@ -3,11 +3,12 @@
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Mutex, PoisonError};
 
-use crate::service::error::{Failure, ServiceError, with_causes};
+use crate::service::error::{Failure, ServiceError};
 use crate::service::inbox::Inbox;
 use crate::service::latch::Latch;
 use crate::service::log::{Log, Throttle};
 use crate::service::tasks::{Task, Tasks};
+use crate::text::with_causes;
 use crate::{Asker, BoxError, Flusher, Loss, Mailbox, Monitor, Server};
 
 pub(super) struct Shared {
