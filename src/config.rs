@@ -192,6 +192,13 @@ impl Config {
     /// Set `listen` if the address in the url does not belong to the server's own machine, as in a
     /// container or behind NAT. `0.0.0.0` stands for all IPv4 addresses, and `[::]` or `*` for all
     /// addresses. Several servers may use the same value.
+    ///
+    /// A link-local IPv6 address needs an interface that has the same name on all machines, because
+    /// that name is part of the url: `[fe80::1%eth0]:4001`.
+    ///
+    /// Unix sockets require that the servers run as one user, or with a umask that lets the others
+    /// write to their sockets. A server replaces a dead socket at its path, and fails to start if
+    /// anything else is there.
     pub fn listen(&self, pid: Pid) -> Option<SocketAddr> {
         self.members.get(&pid)?.listen
     }

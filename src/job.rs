@@ -41,8 +41,8 @@ const INBOX_CAPACITY: usize = 4_096;
 
 /// One server's part in a finite program that all servers of a cluster run together.
 ///
-/// Use a job if a result is wrong unless every server has done its part. For a service, whose peers
-/// come and go, use a [`Server`].
+/// Use a job if a result is wrong unless every server has done its part. If peers come and go, use
+/// a [`Service`](crate::Service).
 ///
 /// ```
 /// use std::thread;
@@ -111,6 +111,55 @@ const INBOX_CAPACITY: usize = 4_096;
 /// - Jobs that run at the same time need different ports, or they make each other fail. If their
 ///   ports might collide, different [cluster names](crate::ConfigBuilder::cluster) keep their
 ///   servers from mixing.
+///
+/// # Memory
+///
+/// A server with a full outbox counts as *stuck* if its closure has not read a message for a
+/// second, or has never read one. When stuck servers wait for each other in a cycle, they double
+/// the limit of their inboxes until they can send again, and never lower it.
+///
+/// # Several rounds
+///
+/// The inbox ends only once, so a job that works in rounds cannot read it to the end in each round.
+/// Instead, put the round's number into `msg_id`, and count the messages until the round is
+/// complete. A fast peer may already send its message for the next round, so keep that for later:
+///
+/// ```
+/// use std::{mem, thread};
+/// use raft_cluster::{Config, Envelope, Job, JobError, Pid};
+///
+/// /// In each round, every server adds the values of all servers to its own.
+/// fn iterate(config: &Config, pid: Pid, mut value: u64) -> Result<u64, JobError> {
+///     Job::new(config, pid, config.pids()).run(|mailbox| {
+///         let mut early = Vec::new();
+///         for round in 0..10 {
+///             for &server in config.pids() {
+///                 mailbox.outbox.send(Envelope::json(server, &value)?.with_id(round))?;
+///             }
+///             let mut current = mem::take(&mut early);
+///             while current.len() < config.pids().len() {
+///                 let envelope = mailbox.inbox.recv()?;
+///                 if envelope.msg_id == round {
+///                     current.push(envelope);
+///                 } else {
+///                     early.push(envelope);
+///                 }
+///             }
+///             for envelope in current {
+///                 value += envelope.parse_json::<u64>()?;
+///             }
+///         }
+///         Ok(value)
+///     })
+/// }
+///
+/// let config = &Config::local(3);
+/// thread::scope(|scope| {
+///     for &pid in config.pids() {
+///         scope.spawn(move || assert_eq!(iterate(config, pid, 1).unwrap(), 4_u64.pow(10)));
+///     }
+/// });
+/// ```
 #[derive(Clone, Debug)]
 #[must_use = "a job does nothing until `run`"]
 pub struct Job {
@@ -176,6 +225,44 @@ impl Job {
     ///
     /// By default, an unread message fails the job, because it usually means that a result is
     /// incomplete.
+    ///
+    /// ```
+    /// use std::thread;
+    /// use raft_cluster::crossbeam_channel::TryRecvError;
+    /// use raft_cluster::{Config, Envelope, Job, JobError, Pid, Recipient};
+    ///
+    /// /// Each server tries its own million of candidates, until any of them has found a divisor.
+    /// fn find_divisor(config: &Config, pid: Pid, number: u64) -> Result<Option<u64>, JobError> {
+    ///     let first = u64::from(pid.as_u32()) * 1_000_000;
+    ///     Job::new(config, pid, config.pids()).allow_unread().run(|mailbox| {
+    ///         for candidate in first..first + 1_000_000 {
+    ///             match mailbox.inbox.try_recv() {
+    ///                 Ok(found) => return Ok(Some(found.parse_json()?)),
+    ///                 Err(TryRecvError::Empty) => {}
+    ///                 // This server still holds its outbox, so its inbox ends only in a failure.
+    ///                 Err(error) => return Err(error.into()),
+    ///             }
+    ///             if number % candidate == 0 {
+    ///                 mailbox.outbox.send(Envelope::json(Recipient::Broadcast, &candidate)?)?;
+    ///                 return Ok(Some(candidate));
+    ///             }
+    ///         }
+    ///         Ok(None)
+    ///     })
+    /// }
+    ///
+    /// let config = &Config::local(2);
+    /// thread::scope(|scope| {
+    ///     for &pid in config.pids() {
+    ///         let number = 1_000_003 * 2_000_003;
+    ///         scope.spawn(move || assert!(find_divisor(config, pid, number).unwrap().is_some()));
+    ///     }
+    /// });
+    /// ```
+    ///
+    /// To end early without this option, drop the outbox, and then read and discard the rest of the
+    /// inbox. The order matters: another server may keep its outbox until you have dropped yours,
+    /// and your inbox cannot end before that.
     pub fn allow_unread(mut self) -> Self {
         self.settings.allows_unread = true;
         self
@@ -205,6 +292,8 @@ impl Job {
     ///
     /// If the job fails on another server, the inbox ends early, and `send` fails. Even then, `work`
     /// reads the messages of each source without gaps. This call still waits for `work` to return.
+    /// But `work` usually need not read its whole backlog first, because messages enter the inbox
+    /// in portions, and a failure discards all but the current one.
     ///
     /// # Errors
     ///
@@ -224,7 +313,11 @@ impl Job {
     /// it may therefore see its inbox end, and fail too, before it learns the real cause. So if
     /// `work` returns the error of `recv` unchanged, this call waits up to 5 s for another server
     /// to report that cause. If `work` returns a different error, or panics, the job may blame this
-    /// server instead.
+    /// server instead. The blame can also be wrong after a suspension that outlasts the timeout:
+    /// the others give up, and the server that resumes reports that one of them "is gone".
+    ///
+    /// The errors of other servers arrive only as text of at most 1,000 bytes, or less if
+    /// [`max_message`](Builder::max_message) is small.
     ///
     /// # Panics
     ///

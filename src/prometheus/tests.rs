@@ -173,3 +173,16 @@ fn the_documentation_and_the_dashboard_name_every_metric_and_no_others() {
     assert_eq!(names(include_str!("../../docs/monitoring.md")), names(&exported));
     assert_eq!(names(include_str!("../../docs/grafana.json")), names(&exported));
 }
+
+#[test]
+fn the_alert_rules_name_only_metrics_that_exist() {
+    let exported = export(stats_of_different_numbers()).join("\n");
+    for rules in [
+        include_str!("../../docs/alerts/servers.yaml"),
+        include_str!("../../docs/alerts/peers.yaml"),
+        include_str!("../../docs/alerts/culprit.yaml"),
+    ] {
+        let unknown = &names(rules) - &names(&exported);
+        assert!(unknown.is_empty(), "{unknown:?}");
+    }
+}

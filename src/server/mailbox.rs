@@ -73,8 +73,29 @@ use crate::message::Envelope;
 ///
 /// - Answer with an [`Asker`](crate::Asker), and ask from a thread that does not read the inbox.
 /// - Send from another thread, and hand it the reader's messages through an unbounded channel.
-///   When you [stop](crate::Server#stopping-a-service), let it read that channel to the end.
+///   When you [stop](crate::Server#stopping-by-hand), let it read that channel to the end.
 /// - Run a finite program as a [`Job`](crate::Job), whose inboxes grow to resolve a deadlock.
+///
+/// A peer seems stuck if it is up, but has acknowledged nothing for 10 s while an outbox, `flush`
+/// or `finish` waits for it. It may just be slow or draining, or it may be in such a deadlock. The
+/// server warns of it only once, and not if you have read that peer's
+/// [`Event::Stalled`](crate::Event::Stalled), or after your own drain, `shutdown` or drop.
+///
+/// # One thread for everything
+///
+/// The example `election` handles messages and timers in one `select!` loop. Such a thread must
+/// block nowhere else:
+///
+/// - **Send heartbeats with [`or_return`](Envelope::or_return).** Ordinary ones would pile up for a
+///   dead peer, and reach it in a burst when it returns. No peer can block an outbox that holds
+///   only such messages.
+/// - **Send large messages through [`outbox_to`](crate::Server::outbox_to),** even with
+///   `or_return`. An outbox keeps its order, so heartbeats cannot pass a snapshot in the same one.
+/// - **Send ordinary messages through `outbox_to` too,** with `try_send` or in an arm of the
+///   `select!`. Keep those that do not fit in a queue. Always keep reading the inbox, and bound
+///   that queue by limiting every server's outstanding requests.
+/// - `answer` never blocks, but `ask` does. Use [`Asker::calls`](crate::Asker::calls), or broadcast
+///   a request and note who responds, as `election` does.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Mailbox {

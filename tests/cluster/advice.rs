@@ -3,6 +3,7 @@
 
 mod registration;
 mod repeats;
+mod whole_cluster;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -58,14 +59,16 @@ fn a_flush_waits_for_a_peer_although_another_thread_takes_the_events() {
 }
 
 #[test]
-fn the_book_shows_the_tested_loop_of_the_boss() {
+fn the_documentation_shows_the_tested_loop_of_the_boss() {
     let code = include_str!("advice/registration.rs");
-    assert!(fs::read_to_string("docs/sending.md").unwrap().contains(code));
+    let source = fs::read_to_string("src/server.rs").unwrap();
+    let documentation = source.replace("    ///\n", "\n").replace("    /// ", "");
+    assert!(documentation.contains(code));
 }
 
 type Workers = HashMap<Pid, Incarnation>;
 
-/// Runs the loop of `sending.md`, "Knowing who is up", during `act`, which gets its updates.
+/// Runs the loop of `Server::stats_of`, "Knowing who is up", during `act`, which gets its updates.
 fn serve_during(mailbox: &Mailbox, server: &Server, act: impl FnOnce(&Receiver<Workers>)) {
     /// Ends the loop even if `act` panics.
     struct DrainOnDrop<'a>(&'a Server);
@@ -223,7 +226,7 @@ fn a_get_sees_a_set_that_was_a_question_although_several_threads_read_the_inbox(
     assert_eq!(get(), 7);
 }
 
-/// `ending.md`, on the message "restart".
+/// `Server::drain`, on the message "restart".
 #[test]
 fn a_worker_that_drains_at_a_restart_command_handles_it_and_its_backlog_once() {
     const RESTART: i64 = 3;
@@ -250,7 +253,7 @@ fn a_worker_that_drains_at_a_restart_command_handles_it_and_its_backlog_once() {
     assert_eq!(receive(&two).msg_id, 10);
 }
 
-/// `ending.md`, "Stopping a service", steps 3 to 5.
+/// `Server::drain`, "Stopping by hand", steps 3 to 5.
 #[test]
 fn a_stop_delivers_the_backlog_of_a_sending_thread_that_reads_its_channel_to_the_end() {
     let cluster = Cluster::simulated(2);
@@ -390,7 +393,7 @@ fn exchange_both_ways(exchange: fn(&Mailbox, &Server, Pid)) {
     });
 }
 
-/// `sending.md`, "One thread for everything".
+/// `Mailbox`, "One thread for everything".
 #[test]
 fn one_thread_that_keeps_reading_and_limits_its_requests_has_a_bounded_queue() {
     const MAX_OUTSTANDING: i64 = 100;
@@ -460,7 +463,7 @@ fn start_responder(builder: Builder) -> JoinHandle<()> {
     })
 }
 
-/// `ending.md`, "Ending a program whose work is done".
+/// `ending.md`, "Finishing".
 #[test]
 fn a_program_that_reads_while_it_sends_does_not_deadlock_with_its_responder() {
     let cluster = Cluster::simulated(2);
@@ -475,7 +478,7 @@ fn a_program_that_reads_while_it_sends_does_not_deadlock_with_its_responder() {
     responder.join().unwrap();
 }
 
-/// `ending.md`, "Ending a program whose work is done". The responder's inbox holds all requests, so
+/// `ending.md`, "Finishing". The responder's inbox holds all requests, so
 /// they arrive long before the last reply leaves.
 #[test]
 fn the_last_responses_to_a_program_that_has_finished_do_no_harm_if_they_are_replies() {

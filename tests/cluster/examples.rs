@@ -82,3 +82,8 @@ fn late_subscribers_of_the_publisher_miss_no_vote() {
 fn with_keys_ends() {
     within_bound("with_keys ends", || with_keys::main().unwrap());
 }
+
+#[test]
+fn with_tokio_delivers_every_message_in_both_directions() {
+    assert_eq!(output_of("with_tokio"), ["the servers have received 30000 and 30000 messages"]);
+}

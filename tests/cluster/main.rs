@@ -18,6 +18,7 @@ mod interop;
 mod ipv6;
 mod job;
 mod keys;
+mod launching;
 mod listen;
 mod log;
 mod mistakes;

@@ -1,4 +1,4 @@
-//! `promtool` checks the metrics, the alert rules in `docs/`, and `docs/grafana.json`.
+//! `promtool` checks the metrics, the alert rules in `docs/alerts/`, and `docs/grafana.json`.
 
 mod alerts;
 
@@ -13,7 +13,11 @@ use crate::support::Cluster;
 /// A metric of one server: its pid, the name without the prefix, further labels, and the values.
 type Series = (u32, &'static str, &'static str, &'static str);
 
-const RULES: Rules = Rules::on_page(include_str!("../../docs/monitoring.md"));
+const RULES: Rules = Rules::in_files(&[
+    include_str!("../../docs/alerts/servers.yaml"),
+    include_str!("../../docs/alerts/peers.yaml"),
+    include_str!("../../docs/alerts/culprit.yaml"),
+]);
 
 const CONSTANT: &str = "1x8";
 const RISING: &str = "0+10x8";

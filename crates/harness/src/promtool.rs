@@ -24,15 +24,21 @@ pub struct Case {
     pub quiet: Situation,
 }
 
-/// The rules in the YAML blocks of a page.
+/// The rules in the YAML blocks of a page, or in files of their own.
 pub struct Rules {
     page: &'static str,
+    files: &'static [&'static str],
 }
 
 impl Rules {
     /// Takes the text of a page.
     pub const fn on_page(page: &'static str) -> Self {
-        Self { page }
+        Self { page, files: &[] }
+    }
+
+    /// Takes the texts of rule files, each of which counts as a block.
+    pub const fn in_files(files: &'static [&'static str]) -> Self {
+        Self { page: "", files }
     }
 
     /// Asserts that each block is valid by itself.
@@ -42,7 +48,7 @@ impl Rules {
         }
     }
 
-    /// Asserts that the cases name all alerts of the page, and no others. This needs no `promtool`.
+    /// Asserts that the cases name all alerts, and no others. This needs no `promtool`.
     pub fn assert_each_alert_has_a_case<'a>(&self, cases: impl Iterator<Item = &'a Case>) {
         let lines = self.blocks().flat_map(str::lines);
         let documented: BTreeSet<_> =
@@ -70,7 +76,8 @@ impl Rules {
     pub fn test(&self, interval: &str, tests: &[Value]) {
         let mut all_rules = "groups:\n".to_owned();
         for block in self.blocks() {
-            all_rules += block.strip_prefix("groups:\n").unwrap();
+            let (_comments, groups) = block.split_once("groups:\n").unwrap();
+            all_rules += groups;
         }
         let file =
             json!({"rule_files": ["rules"], "evaluation_interval": interval, "tests": tests});
@@ -78,10 +85,11 @@ impl Rules {
     }
 
     fn blocks(&self) -> impl Iterator<Item = &'static str> {
-        self.page.split("```yaml\n").skip(1).map(|block| {
+        let on_page = self.page.split("```yaml\n").skip(1).map(|block| {
             let (rules, _) = block.split_once("```").unwrap();
             rules
-        })
+        });
+        on_page.chain(self.files.iter().copied())
     }
 }
 

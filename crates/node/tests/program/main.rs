@@ -6,6 +6,7 @@
 mod all;
 mod arguments;
 mod demo;
+mod deploying;
 mod keygen;
 mod mistakes;
 mod output;

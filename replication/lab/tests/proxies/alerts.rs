@@ -8,9 +8,12 @@ use crate::deployment::Deployment;
 
 const PROMETHEUS: &str = "127.0.0.1:9090";
 
-const PAGES: [&str; 2] = [
-    include_str!("../../../docs/operating/monitoring.md"),
-    include_str!("../../../../docs/monitoring.md"),
+const PAGE: &str = include_str!("../../../docs/operating/monitoring.md");
+
+const RULES_OF_THE_CONNECTIONS: [&str; 3] = [
+    include_str!("../../../../docs/alerts/servers.yaml"),
+    include_str!("../../../../docs/alerts/peers.yaml"),
+    include_str!("../../../../docs/alerts/culprit.yaml"),
 ];
 
 /// Stands in for the node_exporter of a machine whose scheduled backups succeed.
@@ -39,13 +42,12 @@ fn healthy_servers_raise_no_alert_and_killing_all_of_them_does() {
 
 fn start_prometheus(site: &Site) -> Process {
     let mut rule_files = vec![site.write("backup.yaml", RECENT_BACKUP)];
-    for block in PAGES.iter().flat_map(|page| page.split("```yaml\n").skip(1)) {
-        let (code, _) = block.split_once("```").unwrap();
-        if code.starts_with("groups:") {
-            // The test `rules` checks the real delays, in virtual time.
-            let rules = code.replace("for: 1m", "for: 5s");
-            rule_files.push(site.write(&format!("rules-{}.yaml", rule_files.len()), rules));
-        }
+    let blocks = PAGE.split("```yaml\n").skip(1).map(|block| block.split_once("```").unwrap().0);
+    let on_page = blocks.filter(|code| code.starts_with("groups:"));
+    for code in on_page.chain(RULES_OF_THE_CONNECTIONS) {
+        // The test `rules` checks the real delays, in virtual time.
+        let rules = code.replace("for: 1m", "for: 5s");
+        rule_files.push(site.write(&format!("rules-{}.yaml", rule_files.len()), rules));
     }
     let targets = [1, 2, 3].map(|pid| format!("10.0.0.{pid}:9101"));
     let config = json!({

@@ -1,4 +1,4 @@
-//! Runs a service that stops as `docs/ending.md` describes.
+//! Runs a service that stops as the documentation of `Server::drain` describes.
 //!
 //! The services form a chain. The first creates numbered pieces of work, and each passes them on to
 //! the next. All of them call each other. A service has one worker, which sometimes asks the next
