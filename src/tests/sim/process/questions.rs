@@ -271,7 +271,8 @@ impl Process {
         let question = self.app.asking.question(id).expect("the call is open");
         let attempt = question.attempt.take().expect("the call has a question");
         let peer = question.peer;
-        let has_left = self.peer_states.has_left(peer) || self.link(peer).was_removed;
+        let has_left = self.peer_states.has_left_since(peer, attempt.departures)
+            || self.link(peer).was_removed;
         if attempt.returned || attempt.declined || has_left {
             let question = self.app.asking.question(id).unwrap();
             question.skipped.insert(peer, process_id(attempt.receiver));
