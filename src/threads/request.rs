@@ -20,7 +20,7 @@ pub(crate) enum Request {
         done: Sender<()>,
     },
     End(Ending),
-    /// A call has started that times out before the thread would look at the calls again.
+    /// The table of calls has work before the thread would look at it again, such as a timeout.
     TimeOutCalls,
     /// Ends both threads at once, as if the process was killed.
     #[cfg(feature = "testing")]

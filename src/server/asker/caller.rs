@@ -99,6 +99,10 @@ impl<K: Send + 'static> Caller<K> {
     /// has space for their answers. Further questions wait in the order of their calls, and their
     /// timeouts run meanwhile. A call keeps its message until it ends, and its answer until you take
     /// the result. To limit that memory, start the next call when you take a result.
+    ///
+    /// The server's output thread keeps the timeouts, so a `tracing` subscriber that blocks delays
+    /// them. A peer with an [outbox capacity](crate::Builder::outbox_capacity) below 256 can
+    /// [lack space](crate::AnswerError::Full) for large answers.
     pub fn start(&self, key: K, peers: &[Pid], msg: impl Into<Bytes>, timeout: Duration) {
         let set = Arc::clone(&self.0);
         let on_result = move |result| {
@@ -143,12 +147,15 @@ impl<K> fmt::Debug for Caller<K> {
 /// This dereferences to a [`Receiver`], so it has the same methods, and fits into `select!`. The
 /// channel ends once the caller and its clones are dropped, and all their calls have ended.
 ///
-/// Dropping this value and its clones abandons the calls. A question that has not left this server
-/// is then never sent, and `start` does nothing. A question that has left may still run.
+/// Dropping this value and its clones abandons the calls. A question that has not left its outbox is
+/// then never sent, and `start` does nothing. Any other may still run, and counts as under way until
+/// it is answered or times out. The key of a call that ends at that very moment is dropped on a
+/// thread of the server, so its destructor must neither block nor panic.
 #[must_use = "dropping the results abandons the calls"]
 pub struct Results<K> {
-    receiver: Receiver<KeyedResult<K>>,
+    /// This field comes first, so that the calls are abandoned before their channel is gone.
     _interest: Arc<Interest>,
+    receiver: Receiver<KeyedResult<K>>,
 }
 
 /// Abandons a set of calls when it is dropped. A `Sender` could learn that its `Receiver` is gone
@@ -160,7 +167,7 @@ struct Interest {
 
 impl Drop for Interest {
     fn drop(&mut self) {
-        self.questions.lock().abandon(self.set);
+        self.questions.abandon(self.set);
     }
 }
 

@@ -10,6 +10,10 @@ use crate::message::{Envelope, detach};
 /// The outbox accepts any number of answers while they total fewer bytes than this.
 const MIN_BYTES: usize = 64 << 20;
 
+/// How many refusals a full outbox still accepts, so that a call need not time out for lack of space.
+/// Each has at most 1 KiB.
+const SPARE_REFUSALS: usize = 1 << 16;
+
 /// Queues the answers to one peer. It wraps an unbounded channel, which allocates memory only for
 /// the queued answers, and enforces its own limits.
 ///
@@ -22,6 +26,13 @@ pub(crate) struct AnswerOutbox {
     /// The outbox always accepts this many answers, however large they are.
     min_answers: usize,
     queued: Mutex<Queued>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Response {
+    Answer,
+    /// A refusal or a decline.
+    Refusal,
 }
 
 /// Tracks the sizes of the answers that may still be in the outbox's channel, so that their total
@@ -40,11 +51,17 @@ impl AnswerOutbox {
 
     /// Queues the answer, unless the outbox already holds both `min_answers` answers and
     /// `MIN_BYTES` bytes.
-    pub(crate) fn try_send(&self, mut answer: Envelope) -> Result<(), TrySendError<Envelope>> {
+    pub(crate) fn try_send(
+        &self,
+        mut answer: Envelope,
+        response: Response,
+    ) -> Result<(), TrySendError<Envelope>> {
+        let is_refusal = response == Response::Refusal;
         let mut queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner);
         queued.keep_newest(self.channel.len());
         if queued.sizes.len() >= self.min_answers {
-            if queued.bytes >= MIN_BYTES {
+            let is_spared = is_refusal && queued.sizes.len() < self.min_answers + SPARE_REFUSALS;
+            if queued.bytes >= MIN_BYTES && !is_spared {
                 return Err(TrySendError::Full(answer));
             }
             // Only its length admits this answer, so it must not keep more memory alive than that.
@@ -79,7 +96,7 @@ mod tests {
     fn fill(outbox: &AnswerOutbox, bytes: usize) -> usize {
         let msg = Bytes::from(vec![0; bytes]);
         let mut sent = 0;
-        while outbox.try_send(Envelope::to(PEER, msg.clone())).is_ok() {
+        while outbox.try_send(Envelope::to(PEER, msg.clone()), Response::Answer).is_ok() {
             sent += 1;
         }
         sent
@@ -95,6 +112,15 @@ mod tests {
     }
 
     #[test]
+    fn a_full_outbox_accepts_a_limited_number_of_refusals() {
+        let (sender, _receiver) = unbounded();
+        let outbox = AnswerOutbox::new(sender, 4);
+        assert_eq!(fill(&outbox, 16 << 20), 4);
+        let refuse = || outbox.try_send(Envelope::to(PEER, "no"), Response::Refusal).ok();
+        assert_eq!(std::iter::from_fn(refuse).count(), SPARE_REFUSALS);
+    }
+
+    #[test]
     fn large_answers_are_limited_by_their_number() {
         let (sender, _receiver) = unbounded();
         assert_eq!(fill(&AnswerOutbox::new(sender, 100), 1 << 20), 100);
@@ -106,7 +132,7 @@ mod tests {
         let outbox = AnswerOutbox::new(sender, 4);
         let batches: Vec<_> = (0..100).map(|_| Bytes::from(vec![0; 1_000])).collect();
         for batch in &batches {
-            outbox.try_send(Envelope::to(PEER, batch.slice(..10))).unwrap();
+            outbox.try_send(Envelope::to(PEER, batch.slice(..10)), Response::Answer).unwrap();
         }
         assert_eq!(batches.iter().filter(|batch| !batch.is_unique()).count(), 4);
     }

@@ -218,17 +218,19 @@ fn a_question_passes_over_a_replica_for_which_it_is_too_large() {
 
 #[test]
 fn calls_stay_away_from_a_replica_that_is_heard_again_but_cannot_hear_them() {
-    let results = calls_beside(|site, client| {
-        site.run_for(STEP * 10, |site| client.proceed(site));
-        site.cut(ONE, TWO, PEER_TIMEOUT * 5);
-        site.cut(TWO, ONE, PEER_TIMEOUT * 2);
-        site.run_for(PEER_TIMEOUT + HEARTBEAT, |_| {});
-        site.run_for(PEER_TIMEOUT * 3, |site| client.step(site));
-        let now = site.now;
-        assert_eq!(site.server(ONE).stats_of(TWO, now).state, PeerState::OneWay);
-        site.run_for(PEER_TIMEOUT * 2, |site| client.step(site));
-    });
-    assert_eq!(results, [Ok(TWO), Ok(THREE), Ok(TWO)]);
+    for hold_back in [Site::cut, Site::stall] {
+        let results = calls_beside(|site, client| {
+            site.run_for(STEP * 10, |site| client.proceed(site));
+            site.cut(ONE, TWO, PEER_TIMEOUT * 5);
+            hold_back(site, TWO, ONE, PEER_TIMEOUT + HEARTBEAT * 2);
+            site.run_for(PEER_TIMEOUT + HEARTBEAT, |_| {});
+            site.run_for(PEER_TIMEOUT * 3, |site| client.step(site));
+            let now = site.now;
+            assert_eq!(site.server(ONE).stats_of(TWO, now).state, PeerState::OneWay);
+            site.run_for(PEER_TIMEOUT * 2, |site| client.step(site));
+        });
+        assert_eq!(results, [Ok(TWO), Ok(THREE), Ok(TWO)]);
+    }
 }
 
 #[test]

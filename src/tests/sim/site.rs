@@ -95,6 +95,11 @@ impl Site {
         self.network.line(Route { from, to }).faults.cut_until = self.now + time;
     }
 
+    /// Holds back the frames from one server to another for this long, as a socket's buffer can.
+    pub(super) fn stall(&mut self, from: Pid, to: Pid, time: Duration) {
+        self.network.line(Route { from, to }).faults.stalled_until = self.now + time;
+    }
+
     pub(super) fn drain(&mut self, pid: Pid, timeout: Duration) {
         self.running(pid).has_drained = true;
         self.server(pid).drain(timeout);

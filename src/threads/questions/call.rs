@@ -15,6 +15,8 @@ use crate::time::Time;
 
 pub(crate) type CallResult = Result<Envelope, NoAnswer>;
 
+pub(super) type OnResult = Box<dyn FnOnce(CallResult) + Send>;
+
 /// Identifies the calls that share one channel of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SetId(pub(super) u64);
@@ -35,17 +37,37 @@ pub(super) struct Call {
     pub(super) times_out_at: Time,
     /// The same time, as the questions carry it.
     deadline: Deadline,
-    /// `None` while the call waits for a process that can take its question.
-    pub(super) attempt: Option<Attempt>,
-    /// The peer of the latest attempt.
+    pub(super) state: State,
+    /// The peer that was chosen last.
     asked: Option<Pid>,
     /// At most one process of each candidate, latest last.
     skipped: Vec<Skipped>,
-    on_result: Box<dyn FnOnce(CallResult) + Send>,
+    /// `None` once the call is abandoned.
+    pub(super) on_result: Option<OnResult>,
+}
+
+/// Where an open call stands.
+///
+/// ```text
+///              a candidate reads questions          there is space
+///   Waiting ◄───────────────────────────────► Held ────────────────► UnderWay
+///      ▲                                                                │
+///      └────────────────────────────────────────────────────────────────┘
+///                 the question has provably not run, and never will
+/// ```
+///
+/// A call can end in each of these states.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Waiting,
+    /// The call queues for this peer, but can still turn to another.
+    Held(Pid),
+    /// The question has been put into its outbox.
+    UnderWay(Attempt),
 }
 
 /// A question to one process.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Attempt {
     pub(super) peer: Pid,
     /// The only process that may receive the question.
@@ -59,14 +81,14 @@ pub(super) struct Attempt {
 struct Skipped {
     peer: Pid,
     process: Incarnation,
-    /// The error for the case that no other candidate is left. `None` if the peer's next process is
-    /// worth waiting for.
+    /// The error for the case that no other candidate is left. `None` if it has declined the
+    /// question, because its successor is then worth waiting for.
     error: Option<NoAnswer>,
 }
 
-/// What a call without an attempt does next.
+/// What a call does next, unless its question is under way.
 pub(super) enum Choice {
-    Ask { peer: Pid, process: Incarnation },
+    Ask(Pid),
     Wait,
     Fail(NoAnswer),
 }
@@ -76,7 +98,7 @@ impl Call {
         candidates: &[Pid],
         msg: Bytes,
         timeout: Duration,
-        on_result: Box<dyn FnOnce(CallResult) + Send>,
+        on_result: OnResult,
         now: Time,
     ) -> Self {
         Self {
@@ -84,40 +106,56 @@ impl Call {
             msg,
             times_out_at: now + timeout.min(FOREVER),
             deadline: Deadline::after(timeout, now),
-            attempt: None,
+            state: State::Waiting,
             asked: None,
             skipped: Vec::new(),
-            on_result,
+            on_result: Some(on_result),
         }
     }
 
     /// Chooses the first candidate whose process reads questions, and was not skipped. If there is
-    /// none, the call waits, unless each candidate has given it an error.
-    pub(super) fn choose(&self, own: Pid, peers: &BTreeMap<Pid, Peer>) -> Choice {
+    /// none, the call waits, unless each candidate has an error for it.
+    pub(super) fn choose(&self, id: CallId, own: Pid, peers: &BTreeMap<Pid, Peer>) -> Choice {
         let mut is_worth_waiting = false;
+        let mut first_error = None;
         for &pid in &self.candidates {
             let Some(peer) = peers.get(&pid) else { continue };
-            if let Some(process) = peer.reader().filter(|process| !self.skips(pid, *process)) {
-                return Choice::Ask { peer: pid, process };
+            let skipped = self.skipped.iter().find(|skipped| skipped.peer == pid);
+            let skipped = skipped.filter(|skipped| !peer.has_replaced(skipped.process));
+            if skipped.is_none() && peer.reader().is_some() {
+                return Choice::Ask(pid);
             }
-            let is_final = |skipped: &Skipped| {
-                skipped.peer == pid
-                    && skipped.error.is_some()
-                    && !peer.has_replaced(skipped.process)
-            };
-            is_worth_waiting |= !self.skipped.iter().any(is_final);
+            let error = skipped.and_then(|skipped| skipped.error.clone());
+            match error.or_else(|| peer.error_for(pid, id)) {
+                Some(error) => first_error = first_error.or(Some(error)),
+                None => is_worth_waiting = true,
+            }
         }
         if is_worth_waiting {
             return Choice::Wait;
         }
+        // This may be the error of a peer that has been removed since.
         let last_error = self.skipped.iter().rev().find_map(|skipped| skipped.error.clone());
-        Choice::Fail(last_error.unwrap_or_else(|| NoAnswer::none_listed(own, &self.candidates)))
+        let error = last_error.or(first_error);
+        Choice::Fail(error.unwrap_or_else(|| NoAnswer::none_listed(own, &self.candidates)))
+    }
+
+    pub(super) fn hold(&mut self, peer: Pid) {
+        self.asked = Some(peer);
+        self.state = State::Held(peer);
     }
 
     pub(super) fn begin(&mut self, attempt: Attempt) {
         self.skipped.retain(|skipped| skipped.peer != attempt.peer);
         self.asked = Some(attempt.peer);
-        self.attempt = Some(attempt);
+        self.state = State::UnderWay(attempt);
+    }
+
+    pub(super) fn attempt(&self) -> Option<Attempt> {
+        match self.state {
+            State::UnderWay(attempt) => Some(attempt),
+            State::Waiting | State::Held(_) => None,
+        }
     }
 
     /// Returns the envelope for an attempt.
@@ -132,25 +170,19 @@ impl Call {
         self.skipped.push(Skipped { peer, process, error });
     }
 
-    pub(super) fn skips(&self, peer: Pid, process: Incarnation) -> bool {
-        self.skipped.iter().any(|skipped| (skipped.peer, skipped.process) == (peer, process))
-    }
-
-    pub(super) fn may_ask(&self, peer: Pid) -> bool {
-        self.candidates.contains(&peer)
-    }
-
-    /// Returns the peer that an error names: the one that was asked last, or else the preferred one.
+    /// Returns the peer that an error names: the one that was chosen last, or else the preferred one.
     pub(super) fn awaited_peer(&self, peers: &BTreeMap<Pid, Peer>) -> Option<Pid> {
         self.asked.or_else(|| self.candidates.iter().copied().find(|pid| peers.contains_key(pid)))
     }
 
     pub(super) fn may_have_run(&self) -> bool {
-        self.attempt.is_some_and(|attempt| attempt.may_have_run)
+        self.attempt().is_some_and(|attempt| attempt.may_have_run)
     }
 
     pub(super) fn conclude(self, result: CallResult) {
-        (self.on_result)(result);
+        if let Some(on_result) = self.on_result {
+            on_result(result);
+        }
     }
 }
 

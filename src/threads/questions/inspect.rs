@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crossbeam_channel::Sender;
 
 use super::Table;
+use super::call::State;
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::message::Envelope;
@@ -30,6 +31,7 @@ pub(crate) enum Passed {
 pub(crate) struct OpenCall {
     pub(crate) msg: Bytes,
     pub(crate) may_have_run: bool,
+    pub(crate) held_at: Option<Pid>,
 }
 
 impl Table {
@@ -38,11 +40,15 @@ impl Table {
         mem::take(&mut self.passed)
     }
 
+    /// Returns the calls that have neither ended nor been abandoned.
     pub(crate) fn open_calls(&self) -> Vec<OpenCall> {
-        let calls = self.calls.values();
-        calls
-            .map(|call| OpenCall { msg: call.msg.clone(), may_have_run: call.may_have_run() })
-            .collect()
+        let calls = self.calls.values().filter(|call| call.on_result.is_some());
+        let open = calls.map(|call| OpenCall {
+            msg: call.msg.clone(),
+            may_have_run: call.may_have_run(),
+            held_at: if let State::Held(peer) = call.state { Some(peer) } else { None },
+        });
+        open.collect()
     }
 
     /// Makes the table use the outbox that `wrap` returns for each real one.

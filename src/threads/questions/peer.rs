@@ -6,10 +6,12 @@ use std::collections::BTreeMap;
 use crossbeam_channel::Sender;
 
 use super::call::{CallId, SetId};
-use crate::id::Incarnation;
+use crate::event::ReturnReason;
+use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
+use crate::no_answer::NoAnswer;
 
-/// How many questions of sets may be under way to one peer. The peer always has space for this many
+/// How many questions of sets may be under way to one peer. The peer has space for this many
 /// answers, however large they are. Calls of `ask` do not count, because threads limit their number.
 pub(super) const MAX_UNDER_WAY: usize = 256;
 
@@ -26,17 +28,31 @@ pub(super) struct Peer {
     pub(super) acquainted: Option<Incarnation>,
     /// The last process that has stopped reading. It may still be up, to send its last answers.
     pub(super) stopped: Option<Incarnation>,
-    /// The last process that has closed its inbox without stopping. No successor is expected, so
-    /// questions do not wait for one, but are returned.
+    /// The last process that has closed its inbox without stopping.
     pub(super) closed: Option<Incarnation>,
+    /// The process that has done so or has left for good, unless one has come up since. No successor
+    /// is expected, so the calls up to this serial number do not wait for one.
+    pub(super) finished: Option<(Incarnation, u64)>,
     pub(super) open: OpenQuestions,
 }
 
 impl Peer {
     /// Returns the process that gets new questions, or `None` if they have to wait.
     pub(super) fn reader(&self) -> Option<Incarnation> {
-        let reads = self.incarnation == self.acquainted && self.incarnation != self.stopped;
-        if reads { self.incarnation } else { None }
+        let has_stopped_reading = [self.stopped, self.closed].contains(&self.incarnation);
+        self.incarnation.filter(|_| self.incarnation == self.acquainted && !has_stopped_reading)
+    }
+
+    /// Returns why a call should not wait for this peer, which has no reader. Returns `None` if the
+    /// peer is merely away.
+    pub(super) fn error_for(&self, pid: Pid, call: CallId) -> Option<NoAnswer> {
+        if self.finished.is_some_and(|(_, serial)| call.serial <= serial) {
+            return Some(NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false });
+        }
+        let is_closed =
+            self.closed.is_some() && self.closed == self.incarnation && self.closed != self.stopped;
+        let reason = ReturnReason::InboxClosed;
+        is_closed.then_some(NoAnswer::Returned { pid, reason, may_have_run: false })
     }
 
     /// Returns whether a process other than this one is up.
@@ -45,8 +61,7 @@ impl Peer {
     }
 }
 
-/// The open questions to one peer. A question is *under way* once it has been put into the outbox,
-/// and *held* before that.
+/// The calls that are [held or under way](super::call::State) at one peer.
 #[derive(Default)]
 pub(super) struct OpenQuestions {
     by_number: BTreeMap<u32, CallId>,
@@ -73,7 +88,7 @@ impl Admitted {
     }
 }
 
-/// The order of the held questions. Those of `ask` go first, because the limit does not hold them.
+/// The order of the held calls. Those of `ask` go first, because the limit does not hold them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Turn {
     is_limited: bool,
@@ -91,7 +106,7 @@ impl OpenQuestions {
         self.by_number.get(&number).copied()
     }
 
-    /// Returns the calls of all open questions, oldest first.
+    /// Returns the calls that are under way, oldest first.
     pub(super) fn calls(&self) -> Vec<CallId> {
         let mut calls: Vec<_> = self.by_number.values().copied().collect();
         calls.sort_unstable_by_key(|call| call.serial);
@@ -99,7 +114,7 @@ impl OpenQuestions {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.by_number.is_empty()
+        self.by_number.is_empty() && self.held.is_empty()
     }
 
     pub(super) fn open_outbox(&mut self, capacity: usize, open: impl FnOnce() -> Sender<Envelope>) {
@@ -108,27 +123,28 @@ impl OpenQuestions {
         self.capacity = capacity.clamp(1, MAX_IN_OUTBOX);
     }
 
-    /// Opens a question. Returns whether to [`admit`](Self::admit) it now, and otherwise holds it.
-    pub(super) fn insert(&mut self, number: u32, call: CallId) -> bool {
-        self.by_number.insert(number, call);
+    /// Returns whether there is space to [`admit`](Self::admit) a call that is not held, and whether
+    /// it would overtake none that is.
+    pub(super) fn is_next(&self, call: CallId) -> bool {
         let turn = Turn::of(call);
-        let is_first = self.held.first_key_value().is_none_or(|(first, _)| turn < *first);
-        let may_send = is_first && self.has_space(turn);
-        if !may_send {
-            self.held.insert(turn, call.set);
-        }
-        may_send
+        self.held.first_key_value().is_none_or(|(first, _)| turn < *first) && self.has_space(turn)
+    }
+
+    pub(super) fn hold(&mut self, call: CallId) {
+        self.held.insert(Turn::of(call), call.set);
+    }
+
+    pub(super) fn remove_held(&mut self, call: CallId) {
+        self.held.remove(&Turn::of(call));
     }
 
     pub(super) fn remove(&mut self, number: u32) {
-        let Some(call) = self.by_number.remove(&number) else { return };
-        let was_held = self.held.remove(&Turn::of(call)).is_some();
-        if !was_held && call.set.is_some() {
+        if self.by_number.remove(&number).is_some_and(|call| call.set.is_some()) {
             self.under_way -= 1;
         }
     }
 
-    /// Returns the next held question, if there is space to [`admit`](Self::admit) it now.
+    /// Returns the next held call, if there is space to [`admit`](Self::admit) it now.
     pub(super) fn poll_held(&mut self) -> Option<CallId> {
         let (&turn, &set) =
             self.held.first_key_value().filter(|(turn, _)| self.has_space(**turn))?;
@@ -141,7 +157,13 @@ impl OpenQuestions {
         !is_full && (!turn.is_limited || self.under_way < MAX_UNDER_WAY)
     }
 
-    pub(super) fn admit(&mut self, call: CallId, question: Envelope) -> Option<Admitted> {
+    pub(super) fn admit(
+        &mut self,
+        call: CallId,
+        number: u32,
+        question: Envelope,
+    ) -> Option<Admitted> {
+        self.by_number.insert(number, call);
         self.under_way += usize::from(call.set.is_some());
         Some(Admitted { outbox: self.outbox.clone()?, question })
     }

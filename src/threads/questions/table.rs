@@ -1,21 +1,15 @@
 //! The open calls of a server, and what each piece of news does to them.
 //!
-//! ```text
-//!              a candidate reads questions           there is space
-//!   waiting ───────────────────────────────► held ──────────────────► under way
-//!      ▲                                       │                          │
-//!      └───────────────────────────────────────┴──────────────────────────┘
-//!                     the question has provably not run, and never will
-//! ```
-//!
-//! A call can end in each of these states.
+//! Few questions are under way, so news of a peer reaches them at once. But a million calls may be
+//! waiting or held. A *review* lets those choose again, in portions, so that neither the heartbeats
+//! nor other callers wait long for the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use crossbeam_channel::Sender;
 
-use super::call::{Attempt, Call, CallId, CallResult, Choice, SetId};
+use super::call::{Attempt, Call, CallId, CallResult, Choice, OnResult, SetId, State};
 use super::deadline::QuestionId;
 #[cfg(test)]
 use super::inspect::Passed;
@@ -33,6 +27,9 @@ use crate::time::Time;
 /// public `msg_id` of an answer, typically with a small number. A large step makes it unlikely that
 /// this number belongs to another open question, and an odd one still uses all numbers.
 const NUMBER_STEP: u32 = 0x1e37_79b9;
+
+/// How many calls are reviewed, timed out or abandoned while the table stays locked.
+pub(super) const PORTION: usize = 1_000;
 
 /// Why a server makes no more calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,8 +64,8 @@ pub(crate) struct Table {
     outbox_capacity: usize,
     pub(super) calls: BTreeMap<CallId, Box<Call>>,
     peers: BTreeMap<Pid, Peer>,
-    /// The calls for which no candidate reads questions.
-    waiting: BTreeSet<CallId>,
+    /// The first call that the review has not reached, or `None` if it is over.
+    unreviewed: Option<CallId>,
     /// `false` once a drain leaves no time to wait for a peer.
     waits_for_peers: bool,
     /// The sets whose results the application still wants.
@@ -104,7 +101,7 @@ impl Table {
             outbox_capacity: options.outbox_capacity,
             calls: BTreeMap::new(),
             peers: options.peers.iter().map(|pid| (*pid, Peer::default())).collect(),
-            waiting: BTreeSet::new(),
+            unreviewed: None,
             waits_for_peers: true,
             sets: BTreeSet::new(),
             timeouts: BTreeSet::new(),
@@ -130,15 +127,27 @@ impl Table {
         set
     }
 
-    /// Ends the calls of a set without a result, and also those that it starts later.
-    pub(crate) fn abandon(&mut self, set: SetId) {
+    /// Abandons the newest calls of a set up to the serial number `newest`, and all that it starts
+    /// later. Returns their closures, which the caller must drop without the lock, and the number at
+    /// which to continue.
+    pub(super) fn abandon(&mut self, set: SetId, newest: u64) -> (Vec<OnResult>, Option<u64>) {
         self.sets.remove(&set);
-        let first = CallId { set: Some(set), serial: 0 };
-        let last = CallId { set: Some(set), serial: u64::MAX };
-        // The newest call goes first, so that no held question takes the place of an older one.
-        while let Some((&id, _)) = self.calls.range(first..=last).next_back() {
-            self.close(id, None);
+        let range =
+            CallId { set: Some(set), serial: 0 }..=CallId { set: Some(set), serial: newest };
+        // The newest call goes first, so that no held one takes the place of an older one.
+        let mut ids = self.calls.range(range).rev().map(|(id, _)| *id);
+        let portion: Vec<_> = ids.by_ref().take(PORTION).collect();
+        let next = ids.next().map(|id| id.serial);
+        let mut closures = Vec::new();
+        for id in portion {
+            let Some(call) = self.calls.get_mut(&id) else { continue };
+            closures.extend(call.on_result.take());
+            // The peer may yet answer a question that has left, so that one still counts as under way.
+            if !call.may_have_run() {
+                self.close(id, None);
+            }
         }
+        (closures, next)
     }
 
     /// Starts a call. Returns its question too, if that can be sent at once.
@@ -166,6 +175,10 @@ impl Table {
 
     fn set_timeout(&mut self, id: CallId, time: Time) {
         self.timeouts.insert((time, id));
+        self.set_alarm(time);
+    }
+
+    fn set_alarm(&mut self, time: Time) {
         if time < self.alarm {
             self.alarm = Time::START;
             // An output thread that has exited leaves no call open.
@@ -196,9 +209,9 @@ impl Table {
         let attempts = self.attempts(peer, |_| true);
         self.peers.remove(&peer);
         for (id, attempt) in attempts {
-            self.fail(id, attempt, attempt.peer_gone());
+            self.fail(id, attempt.peer_gone());
         }
-        self.route_waiting();
+        self.review();
     }
 
     /// Sets which process of the peer receives new questions. With `None`, new questions wait until
@@ -206,15 +219,16 @@ impl Table {
     pub(crate) fn set_incarnation(&mut self, peer: Pid, incarnation: Option<Incarnation>) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.incarnation = incarnation;
+            peer.finished = peer.finished.filter(|_| incarnation.is_none());
         }
-        self.route_waiting();
+        self.review();
     }
 
     pub(crate) fn set_acquainted(&mut self, peer: Pid, process: Option<Incarnation>) {
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.acquainted = process;
         }
-        self.route_waiting();
+        self.review();
     }
 
     /// Ends all open questions to a peer that is down, does not hear this server, or has restarted.
@@ -223,15 +237,16 @@ impl Table {
             peer.incarnation = None;
         }
         self.give_up(peer, |_| true);
+        self.review();
     }
 
     /// Fails the open questions to a process that has finished, or has removed this server. No next
     /// process is expected, so no call waits for one.
     pub(crate) fn note_left_for_good(&mut self, peer: Pid, process: Incarnation) {
         for (id, attempt) in self.attempts(peer, |attempt| attempt.process == process) {
-            self.fail(id, attempt, attempt.peer_gone());
+            self.fail(id, attempt.peer_gone());
         }
-        self.expect_no_successor(peer, process, |call| call.skips(peer, process));
+        self.expect_no_successor(peer, process);
     }
 
     /// Records that a process has closed its inbox without stopping. Neither the `unread` questions
@@ -243,11 +258,9 @@ impl Table {
             }
         }
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        let has_drained = peer.stopped.take_if(|stopped| *stopped == process).is_some();
+        peer.stopped.take_if(|stopped| *stopped == process);
         if peer.closed.replace(process) != Some(process) {
-            self.expect_no_successor(pid, process, |call| {
-                has_drained && call.may_ask(pid) || call.skips(pid, process)
-            });
+            self.expect_no_successor(pid, process);
         }
     }
 
@@ -261,16 +274,26 @@ impl Table {
                 attempt.may_have_run = false;
             }
         }
-        let Some(peer) = self.peers.get_mut(&pid) else { return };
-        peer.stopped = Some(process);
-        self.give_up(pid, |attempt| attempt.process == process && !attempt.may_have_run);
+        self.stop_asking(pid, process, |attempt| !attempt.may_have_run);
     }
 
     /// Ends the remaining questions to a stopping process, which has sent its last answer.
     pub(crate) fn note_stopped(&mut self, pid: Pid, process: Incarnation) {
+        self.stop_asking(pid, process, |_| true);
+    }
+
+    fn stop_asking(
+        &mut self,
+        pid: Pid,
+        process: Incarnation,
+        is_hopeless: impl Fn(&Attempt) -> bool,
+    ) {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        peer.stopped = Some(process);
-        self.give_up(pid, |attempt| attempt.process == process);
+        let is_news = peer.stopped.replace(process) != Some(process);
+        self.give_up(pid, |attempt| attempt.process == process && is_hopeless(attempt));
+        if is_news {
+            self.review();
+        }
     }
 
     /// Records that a question leaves its outbox. Returns `false` if it is no longer open.
@@ -301,16 +324,8 @@ impl Table {
             Meaning::Refused { reason } => {
                 self.close(id, Some(Err(NoAnswer::Refused { pid, reason })));
             }
-            Meaning::Declined => self.note_declined(id),
+            Meaning::Declined => self.skip(id, None),
         }
-    }
-
-    fn note_declined(&mut self, id: CallId) {
-        let Some(attempt) = self.calls.get(&id).and_then(|call| call.attempt) else { return };
-        let closed = self.peers.get(&attempt.peer).and_then(|peer| peer.closed);
-        let has_successor = closed != Some(attempt.process);
-        let error = Attempt { may_have_run: false, ..attempt }.peer_gone();
-        self.skip(id, attempt, (!has_successor).then_some(error));
     }
 
     /// Fails a question that could not be delivered, if it is still open.
@@ -321,7 +336,7 @@ impl Table {
         #[cfg(test)]
         self.passed.push(Passed::Returned { peer: pid, question: question.clone(), reason });
         let Some(id) = self.call_of(pid, QuestionId::of(question).number) else { return };
-        let Some(attempt) = self.calls.get(&id).and_then(|call| call.attempt) else { return };
+        let Some(attempt) = self.calls.get(&id).and_then(|call| call.attempt()) else { return };
         let error = match reason {
             ReturnReason::Restarted | ReturnReason::PeerDown | ReturnReason::Removed => {
                 attempt.peer_gone()
@@ -332,27 +347,33 @@ impl Table {
             }
             _ => NoAnswer::Returned { pid, reason, may_have_run: attempt.may_have_run },
         };
-        self.fail(id, attempt, error);
+        self.fail(id, error);
     }
 
-    /// Times out the calls of sets. Returns when to call this again, unless a
-    /// [request](Request::TimeOutCalls) comes first.
+    /// Times out the calls of sets, and continues the review. Returns when to call this again, unless
+    /// a [request](Request::TimeOutCalls) comes first.
     pub(crate) fn handle_timeout(&mut self, now: Time) -> Time {
-        while let Some(&(_, id)) = self.timeouts.first().filter(|(time, _)| now >= *time) {
+        for _ in 0..PORTION {
+            let Some(&(_, id)) = self.timeouts.first().filter(|(time, _)| now >= *time) else {
+                break;
+            };
             self.timeouts.pop_first();
             self.time_out(id);
         }
-        self.alarm = self.timeouts.first().map_or(Time::NEVER, |(time, _)| *time);
+        self.review_portion();
+        let next_timeout = self.timeouts.first().map_or(Time::NEVER, |(time, _)| *time);
+        self.alarm = if self.unreviewed.is_some() { now } else { next_timeout };
         self.alarm
     }
 
     /// Fails each call that finds no candidate to ask, now and from now on.
     pub(crate) fn stop_waiting_for_peers(&mut self) {
-        self.waits_for_peers = false;
-        self.route_waiting();
+        if mem::take(&mut self.waits_for_peers) {
+            self.review();
+        }
     }
 
-    /// Returns the peers to which questions are open.
+    /// Returns the peers for whose answers, or for space at which, calls are waiting.
     pub(crate) fn awaited_peers(&self) -> impl Iterator<Item = Pid> {
         self.peers.iter().filter(|(_, peer)| !peer.open.is_empty()).map(|(pid, _)| *pid)
     }
@@ -360,7 +381,6 @@ impl Table {
     /// Fails all open calls, and all later ones. Only the first cause counts.
     pub(crate) fn end(&mut self, cause: End) {
         let cause = *self.end.get_or_insert(cause);
-        self.waiting.clear();
         self.timeouts.clear();
         for peer in self.peers.values_mut() {
             *peer = Peer::default();
@@ -374,24 +394,44 @@ impl Table {
 
 // How a call goes from one state to the next.
 impl Table {
+    /// Lets all calls that are not under way choose again. The output thread continues that if they
+    /// are many.
+    fn review(&mut self) {
+        self.unreviewed = self.calls.keys().next().copied();
+        self.review_portion();
+        if self.unreviewed.is_some() {
+            self.set_alarm(Time::START);
+        }
+    }
+
+    fn review_portion(&mut self) {
+        let Some(first) = self.unreviewed else { return };
+        let mut ids = self.calls.range(first..).map(|(id, _)| *id);
+        let portion: Vec<_> = ids.by_ref().take(PORTION).collect();
+        self.unreviewed = ids.next();
+        for id in portion {
+            self.route(id);
+        }
+    }
+
     fn route(&mut self, id: CallId) {
         if let Some(question) = self.choose(id) {
             question.send();
         }
     }
 
-    /// Lets a call without an attempt ask a candidate, wait for one, or fail.
+    /// Lets a call ask a candidate, wait for one, or fail, unless its question is under way.
     fn choose(&mut self, id: CallId) -> Option<Admitted> {
-        let call = self.calls.get(&id)?;
+        let call = self.calls.get(&id).filter(|call| call.attempt().is_none())?;
         let choice = match self.end {
             Some(cause) => Choice::Fail(cause.error(false)),
-            None => call.choose(self.own, &self.peers),
+            None => call.choose(id, self.own, &self.peers),
         };
         match choice {
-            Choice::Ask { peer, process } => return self.begin_attempt(id, peer, process),
-            Choice::Wait if self.waits_for_peers => {
-                self.waiting.insert(id);
-            }
+            // The peer may have had no reader for a while.
+            Choice::Ask(peer) if call.state == State::Held(peer) => self.send_held(peer),
+            Choice::Ask(peer) => return self.ask(id, peer),
+            Choice::Wait if self.waits_for_peers => self.set_waiting(id),
             Choice::Wait => {
                 let gone = |pid| NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false };
                 let error = call.awaited_peer(&self.peers).map_or(NoAnswer::NobodyToAsk, gone);
@@ -402,13 +442,30 @@ impl Table {
         None
     }
 
-    fn route_waiting(&mut self) {
-        for id in mem::take(&mut self.waiting) {
-            self.route(id);
+    /// Returns the question for this peer if there is space for it, and otherwise holds the call.
+    fn ask(&mut self, id: CallId, pid: Pid) -> Option<Admitted> {
+        self.set_waiting(id);
+        let open = &mut self.peers.get_mut(&pid)?.open;
+        open.open_outbox(self.outbox_capacity, || (self.open_outbox)(pid));
+        if open.is_next(id) {
+            return self.begin_attempt(id, pid);
+        }
+        open.hold(id);
+        self.calls.get_mut(&id)?.hold(pid);
+        None
+    }
+
+    /// Puts the held questions to a peer into its outbox, as far as there is space.
+    fn send_held(&mut self, pid: Pid) {
+        let next = |peer: &mut Peer| peer.reader().and_then(|_| peer.open.poll_held());
+        while let Some(id) = self.peers.get_mut(&pid).and_then(next) {
+            if let Some(question) = self.begin_attempt(id, pid) {
+                question.send();
+            }
         }
     }
 
-    fn begin_attempt(&mut self, id: CallId, pid: Pid, process: Incarnation) -> Option<Admitted> {
+    fn begin_attempt(&mut self, id: CallId, pid: Pid) -> Option<Admitted> {
         let call = self.calls.get_mut(&id)?;
         let peer = self.peers.get_mut(&pid)?;
         // The numbers wrap around, and a call with a long timeout may still hold the next one.
@@ -419,33 +476,29 @@ impl Table {
                 break number;
             }
         };
-        let attempt = Attempt { peer: pid, process, number, may_have_run: false };
+        let attempt = Attempt { peer: pid, process: peer.reader()?, number, may_have_run: false };
         call.begin(attempt);
         #[cfg(test)]
         self.passed.push(Passed::Asked(call.question(attempt)));
-        peer.open.open_outbox(self.outbox_capacity, || (self.open_outbox)(pid));
-        let may_send = peer.open.insert(number, id);
-        if may_send { peer.open.admit(id, call.question(attempt)) } else { None }
+        peer.open.admit(id, number, call.question(attempt))
     }
 
-    /// Puts the held questions to a peer into its outbox, as far as there is space.
-    fn send_held(&mut self, pid: Pid) {
+    fn set_waiting(&mut self, id: CallId) {
+        if let Some(call) = self.calls.get_mut(&id) {
+            let state = mem::replace(&mut call.state, State::Waiting);
+            self.free_place(id, state);
+        }
+    }
+
+    /// Gives up a call's place at its peer. `release` drops a question that is still in the outbox.
+    fn free_place(&mut self, id: CallId, state: State) {
+        let (State::Held(pid) | State::UnderWay(Attempt { peer: pid, .. })) = state else { return };
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        while let Some(id) = peer.open.poll_held() {
-            let Some(call) = self.calls.get(&id) else { continue };
-            let Some(attempt) = call.attempt else { continue };
-            if let Some(question) = peer.open.admit(id, call.question(attempt)) {
-                question.send();
-            }
+        match state {
+            State::UnderWay(attempt) => peer.open.remove(attempt.number),
+            State::Held(_) | State::Waiting => peer.open.remove_held(id),
         }
-    }
-
-    /// Closes a question. `release` drops its envelope if that is still in the outbox.
-    fn end_attempt(&mut self, attempt: Attempt) {
-        if let Some(peer) = self.peers.get_mut(&attempt.peer) {
-            peer.open.remove(attempt.number);
-        }
-        self.send_held(attempt.peer);
+        self.send_held(pid);
     }
 
     /// Closes the questions to a peer that will get no answer. One that may have run fails its call,
@@ -461,47 +514,42 @@ impl Table {
     }
 
     /// Ends a call with this error, unless another process could still take its question.
-    fn fail(&mut self, id: CallId, attempt: Attempt, error: NoAnswer) {
+    fn fail(&mut self, id: CallId, error: NoAnswer) {
         let limit = self.max_message as usize;
         if error.may_have_run() || self.calls.get(&id).is_some_and(|call| call.msg.len() > limit) {
             self.close(id, Some(Err(error)));
         } else {
-            self.skip(id, attempt, Some(error));
+            self.skip(id, Some(error));
         }
     }
 
     /// Repeats a question that has not run, but not at the same process.
-    fn skip(&mut self, id: CallId, attempt: Attempt, error: Option<NoAnswer>) {
-        if let Some(call) = self.calls.get_mut(&id) {
-            call.skip(attempt.peer, attempt.process, error);
-        }
+    fn skip(&mut self, id: CallId, error: Option<NoAnswer>) {
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        let Some(attempt) = call.attempt() else { return };
+        call.skip(attempt.peer, attempt.process, error);
         self.repeat(id);
     }
 
     fn repeat(&mut self, id: CallId) {
-        let Some(call) = self.calls.get_mut(&id) else { return };
+        let Some(call) = self.calls.get(&id) else { return };
+        if call.on_result.is_none() {
+            return self.close(id, None);
+        }
         #[cfg(test)]
         self.passed.push(Passed::Repeated(call.msg.clone()));
-        if let Some(attempt) = call.attempt.take() {
-            self.end_attempt(attempt);
-        }
+        self.set_waiting(id);
         self.route(id);
     }
 
-    /// Tells the waiting calls that `expect` a successor of this process that none will come.
-    fn expect_no_successor(
-        &mut self,
-        pid: Pid,
-        process: Incarnation,
-        expect: impl Fn(&Call) -> bool,
-    ) {
-        for id in &self.waiting {
-            if let Some(call) = self.calls.get_mut(id).filter(|call| expect(call)) {
-                let gone = NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false };
-                call.skip(pid, process, Some(gone));
-            }
+    /// Ends the wait of the open calls for a successor of this process.
+    fn expect_no_successor(&mut self, pid: Pid, process: Incarnation) {
+        let Some(peer) = self.peers.get_mut(&pid) else { return };
+        let is_known = peer.finished.is_some_and(|(finished, _)| finished == process);
+        if !is_known && !peer.has_replaced(process) {
+            peer.finished = Some((process, self.next_serial));
         }
-        self.route_waiting();
+        self.review();
     }
 
     fn close(&mut self, id: CallId, result: Option<CallResult>) {
@@ -509,11 +557,7 @@ impl Table {
         if id.set.is_some() {
             self.timeouts.remove(&(call.times_out_at, id));
         }
-        if let Some(attempt) = call.attempt {
-            self.end_attempt(attempt);
-        } else {
-            self.waiting.remove(&id);
-        }
+        self.free_place(id, call.state);
         self.ended.push((call, result));
     }
 
@@ -523,13 +567,16 @@ impl Table {
 
     fn attempt_mut(&mut self, peer: Pid, question: &Envelope) -> Option<&mut Attempt> {
         let id = self.call_of(peer, QuestionId::of(question).number)?;
-        self.calls.get_mut(&id)?.attempt.as_mut()
+        match &mut self.calls.get_mut(&id)?.state {
+            State::UnderWay(attempt) => Some(attempt),
+            State::Waiting | State::Held(_) => None,
+        }
     }
 
-    /// Returns the selected questions to a peer, oldest first.
+    /// Returns the selected questions that are under way to a peer, oldest first.
     fn attempts(&self, peer: Pid, select: impl Fn(&Attempt) -> bool) -> Vec<(CallId, Attempt)> {
         let calls = self.peers.get(&peer).map(|peer| peer.open.calls()).unwrap_or_default();
-        let attempt = |id| Some((id, self.calls.get(&id)?.attempt.filter(&select)?));
+        let attempt = |id| Some((id, self.calls.get(&id)?.attempt().filter(&select)?));
         calls.into_iter().filter_map(attempt).collect()
     }
 }

@@ -3,6 +3,7 @@
 use crossbeam_channel::{Receiver, bounded, unbounded};
 
 use super::peer::MAX_UNDER_WAY;
+use super::table::PORTION;
 use super::*;
 use crate::event::ReturnReason;
 use crate::id::Incarnation;
@@ -10,6 +11,7 @@ use crate::no_answer::NoAnswer;
 use crate::tests::fixtures::{PEER, VirtualClock, at, ms, options, process};
 use crate::threads::request::Request;
 use crate::threads::shared::ServerOptions;
+use crate::time::Time;
 
 const OTHER: Pid = Pid::new(3);
 const FIRST: Incarnation = Incarnation::of(process(1));
@@ -241,7 +243,7 @@ fn an_abandoned_set_sends_nothing_more_and_leaves_the_others_alone() {
         bench.start(Some(abandoned), &[peer], "abandoned".into());
     }
     bench.start(Some(kept), &[PEER], "kept".into());
-    bench.table().abandon(abandoned);
+    bench.questions.abandon(abandoned);
     bench.start(Some(abandoned), &[PEER], "too late".into());
     bench.bring_up(OTHER, FIRST);
     assert_eq!(bench.send_one().msg, "kept");
@@ -263,4 +265,68 @@ fn only_a_call_that_times_out_first_wakes_the_output_thread() {
     let timed_out = NoAnswer::TimedOut { pid: OTHER, diagnosis: None, may_have_run: false };
     assert_eq!(error(&first), timed_out);
     assert!(second.is_empty());
+}
+
+/// Starts this many calls in a new set, and lets the questions leave that may.
+fn start_many(bench: &Bench, count: usize, peers: &[Pid]) -> (SetId, Vec<Envelope>) {
+    let set = bench.table().open_set();
+    for number in 0..count {
+        bench.start(Some(set), peers, number.to_string());
+    }
+    (set, bench.send())
+}
+
+#[test]
+fn held_calls_turn_to_a_preferred_replica_that_comes_up() {
+    let bench = Bench::new();
+    start_many(&bench, MAX_UNDER_WAY + 1, &[OTHER, PEER]);
+    bench.bring_up(OTHER, FIRST);
+    assert_eq!(bench.send_one().to, OTHER.into());
+}
+
+#[test]
+fn held_and_new_calls_leave_a_replica_whose_inbox_is_closed() {
+    let bench = Bench::new();
+    bench.bring_up(OTHER, FIRST);
+    let (set, _) = start_many(&bench, MAX_UNDER_WAY + 1, &[PEER, OTHER]);
+    bench.table().note_closed(PEER, FIRST, &[]);
+    assert_eq!(bench.send_one().to, OTHER.into());
+    let (_, result) = bench.start(Some(set), &[PEER], "late".into());
+    let reason = ReturnReason::InboxClosed;
+    assert_eq!(error(&result), NoAnswer::Returned { pid: PEER, reason, may_have_run: false });
+}
+
+/// The peer needs space for their answers too.
+#[test]
+fn abandoned_questions_stay_under_way_until_they_are_answered_but_are_never_repeated() {
+    let bench = Bench::new();
+    bench.bring_up(OTHER, FIRST);
+    let (set, sent) = start_many(&bench, PORTION * 2 + 1, &[PEER, OTHER]);
+    bench.questions.abandon(set);
+    assert_eq!(bench.table().open_calls().len(), 0);
+    assert_eq!(start_many(&bench, 5, &[PEER]).1, []);
+
+    bench.receive(PEER, sent[0].reply("too late"));
+    assert_eq!(bench.send_one().msg, "0");
+    bench.decline(PEER, &sent[1]);
+    assert_eq!(bench.send_one().to, PEER.into());
+}
+
+#[test]
+fn many_calls_fail_and_time_out_in_portions() {
+    let bench = Bench::new();
+    let count = || bench.table().open_calls().len();
+    start_many(&bench, PORTION * 3, &[OTHER]);
+    bench.table().handle_timeout(at(0));
+    bench.requests.try_iter().count();
+    bench.table().remove(OTHER);
+    assert_eq!(count(), PORTION * 2);
+    assert!(matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls)));
+    assert_eq!(bench.table().handle_timeout(at(1)), at(1));
+    assert_eq!(bench.table().handle_timeout(at(2)), Time::NEVER);
+    assert_eq!(count(), 0);
+
+    start_many(&bench, PORTION + 1, &[PEER]);
+    assert_eq!(bench.table().handle_timeout(at(5_000)), at(0) + TIMEOUT);
+    assert_eq!(count(), 1);
 }

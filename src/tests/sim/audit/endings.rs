@@ -17,8 +17,8 @@ pub(crate) struct Endings {
     pub(crate) stopped: BTreeSet<ProcessId>,
     /// The processes that have begun a shutdown or a drop.
     pub(crate) stopping: BTreeSet<ProcessId>,
-    /// The processes that have begun a drain, and their servers.
-    pub(crate) draining: BTreeMap<ProcessId, Pid>,
+    /// The processes that have begun a drain.
+    pub(crate) draining: BTreeSet<ProcessId>,
     /// How many ordinary messages have returned to each process.
     pub(crate) returned: BTreeMap<ProcessId, u64>,
     pub(crate) ended: BTreeMap<ProcessId, Ended>,
@@ -48,11 +48,6 @@ pub(crate) struct Ended {
 }
 
 impl Endings {
-    /// Returns whether a process of this server has drained, and may say that it has finished.
-    pub(crate) fn may_finish_a_drain(&self, pid: Pid) -> bool {
-        self.finished.iter().any(|process| self.draining.get(process) == Some(&pid))
-    }
-
     /// Checks what the goodbye of a process says.
     pub(crate) fn check_goodbye(&self, process: ProcessId, finished: bool) {
         let senders = if finished { &self.finished } else { &self.stopped };

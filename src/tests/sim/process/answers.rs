@@ -7,7 +7,7 @@ use crossbeam_channel::TrySendError;
 use super::asking::Response;
 use super::state::Process;
 use crate::message::Envelope;
-use crate::server::AnswerError;
+use crate::server::{AnswerError, outboxes};
 use crate::tests::sim::audit::{ANSWERS, REPLIES};
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId};
@@ -79,6 +79,10 @@ impl Process {
             Response::Refuse => refusal::reply(question, msg),
             Response::Decline => refusal::reply(question, message::declining(&msg)),
         };
+        let kind = match response {
+            Response::Answer => outboxes::Response::Answer,
+            Response::Refuse | Response::Decline => outboxes::Response::Refusal,
+        };
         let mailbox = match self.app.free_outbox() {
             Some(outbox) if world.rng.u32(..4) == 0 && !self.app.asking.avoids_mailbox => {
                 Some(outbox)
@@ -94,10 +98,10 @@ impl Process {
                 if !self.peer_states.was_replaced(to, id.asker) && !self.link(to).was_removed {
                     world.audit.questions.check_has_expired(id, world.now);
                 }
-                asker.respond(question, |_| reply).expect("a late answer is no error");
+                asker.respond(question, kind, |_| reply).expect("a late answer is no error");
                 return true;
             }
-            (None, Some(asker)) => match asker.respond(question, |_| reply) {
+            (None, Some(asker)) => match asker.respond(question, kind, |_| reply) {
                 Err(AnswerError::Full(_)) => return false,
                 Err(AnswerError::TooLarge { limit }) => {
                     assert!(bytes > limit as usize, "{id:?} has only {bytes} bytes");

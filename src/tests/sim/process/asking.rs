@@ -25,8 +25,10 @@ pub(crate) struct Asking {
     pub(super) askers: u32,
     pub(super) asked: u64,
     pub(super) open: Vec<Question>,
-    /// The peers that calls had no reason to pass over at the last check.
-    pub(super) could_ask: BTreeSet<Pid>,
+    /// The peers that calls had no reason to pass over at the last check, with their departures.
+    pub(super) could_ask: BTreeSet<(Pid, u64)>,
+    /// The departures of each peer at that check.
+    pub(super) departures: BTreeMap<Pid, u64>,
     /// The questions that were read and not handled yet.
     pub(super) read: Vec<Envelope>,
     /// The questions that will be answered, when, and how.
@@ -60,7 +62,11 @@ pub(super) struct Question {
     pub(super) bytes: usize,
     /// When the call must time out.
     pub(super) until: Time,
-    /// `None` while the call waits for a peer to come up.
+    /// The peer at which the call waits for space.
+    pub(super) held_at: Option<Pid>,
+    /// The candidates that have left or had a closed inbox during the call.
+    pub(super) ended_peers: BTreeSet<Pid>,
+    /// `None` while the call waits for a peer, or for space.
     pub(super) attempt: Option<Attempt>,
     /// For each peer, the last process that could not take the question.
     pub(super) skipped: BTreeMap<Pid, ProcessId>,
@@ -159,6 +165,7 @@ impl Asking {
         let mut attempts = self.open.iter().flat_map(|question| &question.attempt);
         self.pending_answers() > 0
             || !self.final_questions.is_empty()
+            || self.open.iter().any(|question| question.held_at.is_some())
             || attempts.any(|attempt| !attempt.is_sent)
     }
 

@@ -1,6 +1,6 @@
 //! Starts and abandons calls, and checks what they do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
@@ -111,6 +111,8 @@ impl Process {
             peer,
             bytes,
             until,
+            held_at: None,
+            ended_peers: BTreeSet::new(),
             attempt: None,
             skipped,
         });
@@ -172,6 +174,7 @@ impl Process {
     /// Checks what the calls have done, and that none waits without a reason. Call this after each
     /// turn.
     pub(super) fn check_calls(&mut self, world: &mut Context<'_>) {
+        self.note_ended_peers();
         let mut withheld = Vec::new();
         let log = self.shared.questions.lock().take_passed();
         for passed in log {
@@ -202,13 +205,37 @@ impl Process {
         for envelope in withheld {
             self.note_withheld(&envelope, world);
         }
+        let calls = self.shared.questions.lock().open_calls();
+        assert_eq!(calls.len(), self.app.asking.open.len(), "{}: open calls", self.id);
+        for call in calls {
+            self.app.asking.question(QuestionId::in_msg(&call.msg)).unwrap().held_at = call.held_at;
+        }
         for question in &self.app.asking.open {
             self.check_has_reason_to_wait(question, world.audit);
         }
-        let open = self.shared.questions.lock().open_calls().len();
-        assert_eq!(open, self.app.asking.open.len(), "{}: open calls", self.id);
-        let could_ask = self.peers().filter(|peer| self.can_ask(*peer, world.audit)).collect();
-        self.app.asking.could_ask = could_ask;
+        let departures = self.peers().map(|peer| (peer, self.peer_states.departures(peer)));
+        let departures: BTreeMap<_, _> = departures.collect();
+        let could_ask =
+            departures.clone().into_iter().filter(|(peer, _)| self.can_ask(*peer, world.audit));
+        self.app.asking.could_ask = could_ask.collect();
+        self.app.asking.departures = departures;
+    }
+
+    fn note_ended_peers(&mut self) {
+        let has_ended = |peer: &Pid| {
+            let departures = self.app.asking.departures.get(peer).copied().unwrap_or_default();
+            self.peer_states.has_left_since(*peer, departures)
+                || self.peer_states.has_closed_inbox(*peer)
+        };
+        let ended: Vec<_> = self.peers().filter(has_ended).collect();
+        for question in &mut self.app.asking.open {
+            question.ended_peers.extend(&ended);
+        }
+    }
+
+    /// Whether calls had no reason to pass over this peer at the last check, and it has not gone since.
+    fn could_ask(&self, peer: Pid) -> bool {
+        self.app.asking.could_ask.contains(&(peer, self.peer_states.departures(peer)))
     }
 
     fn take_results(&mut self, world: &mut Context<'_>) {
@@ -243,9 +270,8 @@ impl Process {
         let Some(question) = open.iter().find(|question| question.id == id) else { return };
         // A preferred peer may have come up later in the same turn.
         let mut preferred = question.candidates.iter().take_while(|pid| **pid != peer);
-        let passed_over = preferred.find(|pid| {
-            self.app.asking.could_ask.contains(pid) && self.must_ask(question, **pid, audit)
-        });
+        let passed_over =
+            preferred.find(|pid| self.could_ask(**pid) && self.must_ask(question, **pid, audit));
         assert_eq!(passed_over, None, "{id:?} does not ask a peer that is up");
 
         let until = question.until;
@@ -288,8 +314,9 @@ impl Process {
     fn can_ask(&self, peer: Pid, audit: &Audit) -> bool {
         self.peer_states.is_reported_up(peer)
             && self.peer_states.is_acquainted(peer)
+            && !self.peer_states.has_closed_inbox(peer)
             && !audit.endings.stopping.contains(&self.peer_states.reported_process(peer))
-            && !audit.endings.draining.contains_key(&self.peer_states.reported_process(peer))
+            && !audit.endings.draining.contains(&self.peer_states.reported_process(peer))
     }
 
     /// Whether the process that was asked has gone, in the turn of the attempt or since.
@@ -303,9 +330,8 @@ impl Process {
     fn check_failure(&self, question: &Question, no_answer: &NoAnswer, world: &Context<'_>) {
         let Question { id, peer, until, ref candidates, .. } = *question;
         let was_removed = |pid: &Pid| self.link(*pid).was_removed;
-        let cannot_take_it = |pid: &Pid| {
-            question.skipped.contains_key(pid) || world.audit.endings.may_finish_a_drain(*pid)
-        };
+        let cannot_take_it =
+            |pid: &Pid| question.skipped.contains_key(pid) || question.ended_peers.contains(pid);
         let has_cause = match (no_answer, &question.attempt) {
             (NoAnswer::TimedOut { pid, .. }, None) => {
                 candidates.contains(pid) && world.now >= until
@@ -357,7 +383,12 @@ impl Process {
             assert!(wakes_in_time, "{id:?} outlasts its timeout");
         }
         let Some(attempt) = &question.attempt else {
-            let up = question.candidates.iter().find(|peer| self.must_ask(question, **peer, audit));
+            let mut preferred =
+                question.candidates.iter().take_while(|pid| Some(**pid) != question.held_at);
+            let up = preferred.find(|peer| self.must_ask(question, **peer, audit));
+            let is_held_in_vain =
+                question.held_at.is_some_and(|peer| !self.peer_states.is_reported_up(peer));
+            assert!(!is_held_in_vain, "{id:?} queues for a peer that is not up");
             assert_eq!(up, None, "{id:?} does not ask a peer that is up");
             return;
         };
