@@ -62,7 +62,7 @@ pub enum NoAnswer {
     /// The peer is down, does not hear this server, has left, was restarted, or was removed from the
     /// configuration. Or this server [drains](crate::Server::drain), and has no more time to wait
     /// for a peer that is away or drains too.
-    #[error("peer {pid} became unavailable during the call{}", because(.diagnosis.as_ref()))]
+    #[error("peer {pid} is unavailable{}", because(.diagnosis.as_ref()))]
     #[non_exhaustive]
     PeerGone {
         /// The pid that was asked.

@@ -235,7 +235,7 @@ fn a_crash_fails_the_open_call_and_the_next_process_gets_only_later_questions() 
     server_two.abort();
     let error = open_call.result().unwrap_err();
     assert!(matches!(error, NoAnswer::PeerGone { pid: TWO, may_have_run: true, .. }), "{error}");
-    let beginning = "peer 2 became unavailable during the call; peer 2 at ";
+    let beginning = "peer 2 is unavailable; peer 2 at ";
     assert!(error.to_string().starts_with(beginning), "{error}");
 
     let later_call = call_absent_peer(&server_one);

@@ -100,3 +100,14 @@ pub enum AskError {
     #[error("the answer does not have the expected type")]
     Decode(#[source] serde_json::Error),
 }
+
+impl AskError {
+    /// Works like [`NoAnswer::may_have_run`]. A question whose answer has the wrong type has run.
+    pub fn may_have_run(&self) -> bool {
+        match self {
+            Self::Encode(_) => false,
+            Self::NoAnswer(no_answer) => no_answer.may_have_run(),
+            Self::Decode(_) => true,
+        }
+    }
+}
