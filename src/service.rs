@@ -175,15 +175,16 @@ impl<'env> Service<'env> {
     /// is 8 s, because Docker kills a process after 10 s. Time during which the process is
     /// suspended does not count.
     ///
-    /// Choose a time in which you can handle a full inbox, apart from its questions, or lower
-    /// [`Builder::inbox_capacity`]. At the deadline, the stop has failed:
-    /// [`serve`](Scope::serve) takes no further message, and every `send` and `ask` fails.
+    /// Choose a time in which you can handle a full inbox, apart from its questions, and then save
+    /// your state. You can also lower [`Builder::inbox_capacity`]. At the deadline, the stop has
+    /// failed: the rest of the inbox is dropped, which ends [`serve`](Scope::serve) or your own
+    /// loop, and every `send` and `ask` fails.
     ///
-    /// If a handler or a thread still runs 1 s later, the log names it by file and line. With
-    /// [`Stop::on_signals`], the service then exits the process with 1. With any other stop, `run`
-    /// keeps waiting, because that thread may borrow your variables. The service never cuts short
-    /// the closure of `run` itself, which may be saving your state. Nor can it end while a `tracing`
-    /// subscriber blocks.
+    /// Your code then has 1 s to return, which is enough for a quick save. The log names whatever
+    /// still runs by file and line, including the closure of [`run`](Self::run). With
+    /// [`Stop::on_signals`], the service then **exits the process with 1, even during a save.** With
+    /// any other stop, `run` keeps waiting, because its threads may borrow your variables. A service
+    /// cannot end while a `tracing` subscriber blocks.
     pub fn stop_timeout(mut self, timeout: Duration) -> Self {
         self.stop_timeout = timeout;
         self
@@ -248,7 +249,8 @@ impl<'env> Service<'env> {
     ///
     /// **Load your state before this call, and save it within `work`.** The server accepts messages
     /// at once, so a setup that fails in `work` loses them. And a `?` after this call would skip
-    /// the saving whenever the stop fails, if only because a peer is dead.
+    /// the saving whenever the stop fails, if only because a peer is dead. The saving counts
+    /// towards the [`stop_timeout`](Self::stop_timeout), so raise that if it takes long.
     ///
     /// ```no_run
     /// use std::fs;
@@ -306,7 +308,7 @@ impl<'env> Service<'env> {
             }
             drop(running);
             shared.closure_ended.open();
-            shared.stopping.open();
+            shared.stop.request();
             Ok(())
         });
         let Some(shared) = started.into_inner() else {
@@ -343,23 +345,30 @@ impl<'env> Service<'env> {
         let (mailbox, server) = builder.start()?;
 
         let allows_returned = allows_returned && on_event.is_some();
-        let shared = started.get_or_init(|| Shared::new(mailbox, server, allows_returned));
+        let shared = started.get_or_init(|| Shared::new(mailbox, server, stop, allows_returned));
         let scope = Scope::new(shared, threads);
         let running = shared.tasks.enter(closure);
         if let Some((thread, task, work)) = before_drain {
             scope.run_task(thread, task, move || {
-                shared.stopping.wait();
+                shared.stop.requested.wait();
                 work(scope)
             });
         }
         let (task, handler) = on_event.unzip();
+        let has_handler = task.is_some();
         let task = task.unwrap_or(closure.with_role(Role::Events));
-        scope.run_task(events_thread, task, move || {
+        let read_events = move || {
             EventReader::new(scope, task, handler).run();
             Ok(())
-        });
+        };
+        if has_handler {
+            scope.run_task(events_thread, task, read_events);
+        } else {
+            // A reader that only logs runs none of the application's code, so no stop blames it.
+            events_thread.run(move || shared.attempt(task, read_events));
+        }
         // The stop may begin at once, so the supervisor comes after the tasks that it waits for.
-        supervisor_thread.run(move || supervisor::run(shared, &stop, stop_timeout));
+        supervisor_thread.run(move || supervisor::run(shared, stop_timeout));
         Ok((scope, running))
     }
 }

@@ -7,6 +7,7 @@ use crate::service::error::{Failure, ServiceError};
 use crate::service::inbox::Inbox;
 use crate::service::latch::Latch;
 use crate::service::log::{Log, Throttle};
+use crate::service::stop::Stop;
 use crate::service::tasks::{Task, Tasks};
 use crate::text::with_causes;
 use crate::{Asker, BoxError, Flusher, Loss, Mailbox, Monitor, Server};
@@ -22,8 +23,8 @@ pub(super) struct Shared {
     pub(super) tasks: Tasks,
     /// Whether the application takes care of the ordinary messages that are returned.
     pub(super) allows_returned: bool,
-    /// Opens when the stop begins, for whatever reason.
-    pub(super) stopping: Latch,
+    /// It is requested when the stop begins, for whatever reason.
+    pub(super) stop: Stop,
     /// Opens when the closure of `run` has returned or panicked.
     pub(super) closure_ended: Latch,
     pub(super) log: Log,
@@ -39,14 +40,13 @@ struct Failures {
 }
 
 impl Shared {
-    pub(super) fn new(mailbox: Mailbox, server: Server, allows_returned: bool) -> Self {
+    pub(super) fn new(mailbox: Mailbox, server: Server, stop: Stop, allows_returned: bool) -> Self {
         let asker = server.asker();
         Self {
             monitor: server.monitor(),
             flusher: server.flusher(),
             inbox: Inbox::new(mailbox.inbox.clone(), asker.clone()),
             tasks: Tasks::default(),
-            stopping: Latch::default(),
             closure_ended: Latch::default(),
             log: Log::new(server.pid()),
             refusal_lines: Throttle::default(),
@@ -55,6 +55,7 @@ impl Shared {
             server,
             mailbox,
             asker,
+            stop,
             allows_returned,
         }
     }
@@ -83,7 +84,7 @@ impl Shared {
             Some(_) => failures.further += 1,
         }
         drop(failures);
-        self.stopping.open();
+        self.stop.request();
         if let Some(line) = line {
             self.log.warn(&line);
         }

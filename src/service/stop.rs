@@ -8,8 +8,9 @@ use crate::service::latch::Latch;
 
 /// Tells a [`Service`](crate::Service) when to stop.
 ///
-/// Clones are the same stop, so one of them can stop several services. A request cannot be taken
-/// back.
+/// A service also requests its stop itself, when it fails or its closure returns. Clones are the
+/// same stop, so services that share one stop together. A request cannot be taken back, so a
+/// service that you start afterwards needs a new stop.
 #[derive(Clone, Default)]
 pub struct Stop {
     pub(super) requested: Arc<Latch>,
@@ -19,8 +20,8 @@ pub struct Stop {
 }
 
 impl Stop {
-    /// Returns a stop that comes only at [`request`](Self::request). It has no effect on the rest
-    /// of the process, so it suits tests, and programs that handle signals themselves.
+    /// Returns a stop that ignores signals. It has no effect on the rest of the process, so it
+    /// suits tests, and programs that handle signals themselves.
     pub fn new() -> Self {
         Self::default()
     }
@@ -33,8 +34,8 @@ impl Stop {
     /// - These signals no longer end the process, even after the service has stopped.
     /// - Ctrl-C after an earlier signal exits at once, with 130, and loses the inbox as a crash
     ///   does. A second SIGTERM is ignored, because the command `timeout` sends two.
-    /// - A service with this stop exits the process if a handler or a thread is
-    ///   [stuck](crate::Service::stop_timeout) in its stop.
+    /// - A service with this stop exits the process if your code outlasts the
+    ///   [deadline](crate::Service::stop_timeout) of its stop.
     ///
     /// In a container, call it before a slow setup, because process 1 misses the signals that it
     /// does not handle yet. After a signal during the setup, the service does not start.
@@ -70,9 +71,8 @@ impl Stop {
         self.requested.open();
     }
 
-    /// Returns whether [`request`](Self::request) was called, or a signal has arrived. Use it to
-    /// cut a long setup short, or to stop creating work. It stays `false` if a service stops for
-    /// another reason.
+    /// Returns whether the stop has begun, for whatever reason. Use it to cut a long setup short,
+    /// or to stop creating work.
     ///
     /// Do not let it end a thread that empties a queue, because the rest of the inbox is handled
     /// later. [`Scope::spawn`](crate::Scope::spawn) shows how such a thread ends.

@@ -4,36 +4,31 @@
 //! |---|---|
 //! | 0 | starts `before_drain`, and drains once that has ended |
 //! | half of the timeout | drains at the latest, and declines the waiting questions |
-//! | the timeout | fails the service, and ends the loops of `serve`. The server shuts down by itself |
-//! | [`GRACE`] later | names the stuck tasks, and exits the process if the [`Stop`] allows that |
+//! | the timeout | fails the service, and empties the inbox, which ends its loops. The server shuts down by itself |
+//! | [`GRACE`] later | names the stuck tasks, and exits the process if the [`Stop`](super::Stop) allows that |
 
 use std::process;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::select;
-
 use crate::service::error::Failure;
 use crate::service::shared::Shared;
-use crate::service::stop::Stop;
 use crate::service::tasks::{Role, Running, Tasks};
 
-/// How long tasks get to end after the deadline has failed their `send` or `ask`. The server needs
-/// as long for its last frames.
+/// How long tasks get to end, and the closure to save its state, once every `send` and `ask` fails.
+/// The server needs as long for its last frames.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The longest single wait of a [`Stopwatch`].
 const STEP: Duration = Duration::from_millis(100);
 
 /// Returns once the server is drained and all tasks have ended, or are known to be stuck.
-pub(super) fn run(shared: &Shared, stop: &Stop, timeout: Duration) {
-    select! {
-        recv(stop.requested.channel()) -> _ => shared.stopping.open(),
-        recv(shared.stopping.channel()) -> _ => {}
-    }
+pub(super) fn run(shared: &Shared, timeout: Duration) {
+    let stop = &shared.stop;
+    stop.requested.wait();
     shared.log.stopping(if stop.is_signalled() {
         "stopping; press Ctrl-C to quit at once"
-    } else if !stop.is_requested() && shared.closure_ended.is_open() {
-        "stopping, because the closure of `run` has ended"
+    } else if shared.closure_ended.is_open() {
+        "stopping; the closure of `run` has ended"
     } else {
         "stopping"
     });
@@ -49,8 +44,8 @@ pub(super) fn run(shared: &Shared, stop: &Stop, timeout: Duration) {
 
     shared.inbox.decline_further_questions();
     // A loop of the application's own reads only the channel, and would miss what a sweep keeps.
-    let is_serving = || shared.tasks.running().has(Role::Handler);
-    if is_serving() {
+    let is_serving = shared.tasks.running().has(Role::Handler);
+    if is_serving {
         shared.inbox.sweep();
     }
     if stopwatch.wait(timeout, Running::is_empty) {
@@ -61,27 +56,17 @@ pub(super) fn run(shared: &Shared, stop: &Stop, timeout: Duration) {
         let text = format!("the stop has timed out while it waited for {blockers}");
         shared.fail(Failure { text, cause: None });
     }
-    if is_serving() {
-        shared.inbox.abandon();
-    }
+    shared.inbox.abandon();
     stopwatch.wait(timeout.saturating_add(GRACE), Running::is_empty);
-    give_up(shared, stop, stopwatch);
+    give_up(shared);
 }
 
 /// Deals with the tasks that have outlasted the deadline and the grace period, if there are any.
-fn give_up(shared: &Shared, stop: &Stop, mut stopwatch: Stopwatch<'_>) {
-    // The closure may be saving the state, and the threads learn of the end only after it.
-    let waits_for_closure =
-        |running: &Running| running.has(Role::Closure) && !running.has(Role::Handler);
-    if waits_for_closure(&shared.tasks.running()) {
-        stopwatch.wait(Duration::MAX, |running| !waits_for_closure(running));
-        stopwatch.wait(stopwatch.elapsed + GRACE, Running::is_empty);
-    }
+fn give_up(shared: &Shared) {
     let Some(blockers) = blockers(shared) else { return };
-    if !stop.owns_process() {
+    if !shared.stop.owns_process() {
         return shared.log.warn(&format!("is stuck in {blockers}"));
     }
-    shared.inbox.abandon();
     let loss = shared.inbox.describe_loss().map(|loss| format!("; {loss}")).unwrap_or_default();
     shared.log.warn(&format!("exits the process, because it is stuck in {blockers}{loss}"));
     process::exit(1);

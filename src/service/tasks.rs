@@ -7,22 +7,24 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// A part of the application's code, and the call that has passed it to the service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Task {
     role: Role,
     place: &'static Location<'static>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The log names stuck tasks in this order. The closure is last, because it often only waits for
+/// another task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
-    /// The closure of `run`.
-    Closure,
     /// A loop of `serve`.
     Handler,
     /// A thread of `spawn` or `every`.
     Thread,
     Events,
     BeforeDrain,
+    /// The closure of `run`.
+    Closure,
 }
 
 impl Task {
@@ -89,13 +91,11 @@ impl Running {
         self.0.iter().any(|task| task.role == role)
     }
 
-    /// Names the tasks that hold up the stop. The closure waits for its handlers, and the threads
-    /// wait for the closure, so only the first of these three groups is to blame.
+    /// Names all of these tasks, because any of them may hold a lock for which the others wait.
     pub(super) fn blockers(&self) -> String {
-        let first = [Role::Handler, Role::Closure].into_iter().find(|role| self.has(*role));
-        let blockers = self.0.iter().filter(|task| first.is_none_or(|role| task.role == role));
-        let mut names: Vec<String> = blockers.map(Task::to_string).collect();
-        names.sort();
+        let mut tasks = self.0.clone();
+        tasks.sort();
+        let mut names: Vec<String> = tasks.iter().map(Task::to_string).collect();
         names.dedup();
         names.join(" and ")
     }
@@ -114,27 +114,5 @@ impl Drop for Entry<'_> {
             running.0.swap_remove(index);
         }
         self.tasks.changed.notify_all();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_stop_blames_the_handlers_then_the_closure_and_then_the_threads() {
-        let handler = Task::of_caller(Role::Handler);
-        let closure = Task::of_caller(Role::Closure);
-        let thread = Task::of_caller(Role::Thread);
-        let tasks = Tasks::default();
-        let _thread = tasks.enter(thread);
-        let in_closure = tasks.enter(closure);
-        let in_handlers = [tasks.enter(handler), tasks.enter(handler)];
-
-        assert_eq!(tasks.running().blockers(), handler.to_string());
-        drop(in_handlers);
-        assert_eq!(tasks.running().blockers(), closure.to_string());
-        drop(in_closure);
-        assert_eq!(tasks.running().blockers(), thread.to_string());
     }
 }

@@ -1,6 +1,7 @@
 //! A service in a real process meets one mishap. Its ledger shows what it has handled, and its exit
 //! status whether anything was lost.
 
+use std::sync::Mutex;
 use std::time::Duration;
 use std::{env, io, thread};
 
@@ -51,11 +52,7 @@ fn handle(service: Scope, envelope: &Envelope) -> Result<(), BoxError> {
         ("fail", _) => return Err("as ordered".into()),
         ("panic", _) => panic!("as ordered"),
         ("fail-thread", _) => service.spawn(|| Err("as ordered".into())),
-        ("hang-thread", _) => service.spawn(|| {
-            loop {
-                thread::park();
-            }
-        }),
+        ("hang-thread", _) => service.spawn(|| hang()),
         ("forward", _) => service.outbox.send(Envelope::to(SPARE, text))?,
         ("flush", _) => {
             service.flusher.flush(SPARE, BOUND)?;
@@ -64,6 +61,12 @@ fn handle(service: Scope, envelope: &Envelope) -> Result<(), BoxError> {
         _ => println!("handled {text}"),
     }
     Ok(())
+}
+
+fn hang() -> ! {
+    loop {
+        thread::park();
+    }
 }
 
 /// The program as a process, and a client within the test.
@@ -76,6 +79,10 @@ struct Stage {
 
 impl Stage {
     fn new(variables: &[(&str, &str)]) -> Self {
+        Self::of(program, variables)
+    }
+
+    fn of(program: fn(Service, Pid) -> Result<(), BoxError>, variables: &[(&str, &str)]) -> Self {
         divert_to(program);
         let site = Site::of(&[1, 2, 3, 4, 5, 6, 7]);
         let service = Process::spawn(command(&site, SERVICE).envs(variables.iter().copied()));
@@ -260,6 +267,104 @@ fn a_stuck_thread_is_named_and_cannot_keep_the_process_alive() {
     let finished = stage.assert_exits_with(1);
     assert_eq!(finished.stdout, ["saved"]);
     assert_last_words(&finished, &["stuck in the thread at tests/service/mishaps.rs:"]);
+}
+
+#[test]
+fn a_thread_that_hangs_with_the_lock_that_the_closure_needs_is_named_and_ends_the_process() {
+    fn program(service: Service, _: Pid) -> Result<(), BoxError> {
+        static STATE: Mutex<()> = Mutex::new(());
+        Ok(service.stop_timeout(Duration::from_millis(100)).run(|service| {
+            service.every(Duration::ZERO, || {
+                let _state = STATE.lock().unwrap();
+                println!("locked");
+                hang()
+            });
+            service.serve(|_| Ok(()));
+            let _state = STATE.lock().unwrap();
+            Ok(())
+        })?)
+    }
+    let mut stage = Stage::of(program, &[]);
+    stage.service.stdout.until("locked");
+    stage.begin_stop(Signal::TERM);
+
+    assert_last_words(
+        &stage.assert_exits_with(1),
+        &[
+            "stuck in the thread at tests/service/mishaps.rs:",
+            "and the closure of `run` at tests/service/mishaps.rs:",
+        ],
+    );
+}
+
+#[test]
+fn a_stuck_loop_over_the_inbox_is_named_and_ends_the_process() {
+    fn program(service: Service, _: Pid) -> Result<(), BoxError> {
+        Ok(service.stop_timeout(Duration::from_millis(100)).run(|service| {
+            service.inbox.recv()?;
+            println!("stuck");
+            hang()
+        })?)
+    }
+    let mut stage = Stage::of(program, &[]);
+    stage.deliver(numbers(10));
+    stage.service.stdout.until("stuck");
+    stage.begin_stop(Signal::TERM);
+
+    assert_last_words(
+        &stage.assert_exits_with(1),
+        &[
+            "stuck in the closure of `run` at tests/service/mishaps.rs:",
+            "9 messages in the inbox stayed unread",
+        ],
+    );
+}
+
+/// Checks that a program saves its state although its work outlasts the stop. The program
+/// must work on its first message until the deadline.
+fn assert_saves_after_the_deadline(program: fn(Service, Pid) -> Result<(), BoxError>) {
+    let mut stage = Stage::of(program, &[]);
+    stage.deliver(numbers(100));
+    stage.service.stdout.until("working");
+    stage.begin_stop(Signal::TERM);
+
+    let finished = stage.assert_exits_with(1);
+    assert_eq!(finished.stdout, ["saved"]);
+    assert_last_words(
+        &finished,
+        &["Error: the stop has timed out", "99 messages in the inbox stayed unread"],
+    );
+}
+
+#[test]
+fn a_loop_over_the_inbox_ends_at_the_deadline_so_that_the_closure_can_save() {
+    assert_saves_after_the_deadline(|service, _| {
+        Ok(service.stop_timeout(Duration::from_millis(100)).run(|service| {
+            for _envelope in service.inbox {
+                wait_until(|| service.inbox.len() == 99);
+                println!("working");
+                wait_until(|| service.inbox.is_empty());
+            }
+            println!("saved");
+            Ok(())
+        })?)
+    });
+}
+
+#[test]
+fn a_closure_can_save_after_serve_has_used_the_whole_timeout() {
+    assert_saves_after_the_deadline(|service, _| {
+        Ok(service.stop_timeout(Duration::from_millis(100)).run(|service| {
+            service.serve(|_| {
+                println!("working");
+                // The client never takes these, so this lasts until the server gives up.
+                while service.outbox.send(Envelope::to(CLIENT, vec![0; 1_000])).is_ok() {}
+                Ok(())
+            });
+            println!("saved");
+            Ok(())
+        })?)
+    });
 }
 
 #[test]

@@ -255,7 +255,7 @@ fn threads_that_empty_a_channel_or_a_buffer_get_the_whole_inbox() {
 
 #[test]
 fn a_closure_that_fails_declines_the_questions_and_reports_the_other_messages() {
-    let stage = Stage::new();
+    let mut stage = Stage::new();
     let running = Running::start(stage.service(), |service| {
         wait_until(|| service.inbox.len() == 3);
         Err(io::Error::from(io::ErrorKind::StorageFull).into())
@@ -270,6 +270,7 @@ fn a_closure_that_fails_declines_the_questions_and_reports_the_other_messages() 
     assert_eq!(cause.kind(), io::ErrorKind::StorageFull);
     stage.assert_has_stopped();
 
+    stage.stop = Stop::new();
     let successor = Running::start(stage.service(), divide);
     assert_eq!(results.recv().unwrap().1.unwrap().msg, "2");
     stage.stop(successor).unwrap();
@@ -332,6 +333,19 @@ fn a_handler_that_misses_the_deadline_is_named_and_the_closure_can_still_save() 
     assert!(error.starts_with("the stop has timed out while it waited for the handler"), "{error}");
     assert!(error.contains("9 messages in the inbox stayed unread"), "{error}");
     assert_eq!(saved.recv(), Ok(1));
+}
+
+#[test]
+fn a_failure_ends_a_loop_that_waits_for_the_stop() {
+    let stage = Stage::new();
+    let stop = stage.stop.clone();
+    let running = Running::start(stage.service(), move |service| {
+        service.spawn(|| Err("disk full".into()));
+        wait_until(|| stop.is_requested());
+        Ok(())
+    });
+    let error = running.result().unwrap_err();
+    assert!(error.to_string().ends_with("failed: disk full"), "{error}");
 }
 
 #[test]
