@@ -80,8 +80,9 @@ type BeforeDrain<'env> = Box<dyn FnOnce(Scope<'_, '_>) -> Result<(), BoxError> +
 ///    peers learn that it has *stopped*, never that it has finished.
 ///
 /// Questions that still wait for `serve` after half of the stop's time are
-/// [declined](crate::Asker::decline), and so are those that your closure leaves in the inbox. Their
-/// calls move on to another replica, or wait for this server's next process.
+/// [declined](crate::Asker::decline). So is any question that is still in the inbox at step 5 or at
+/// the deadline, as when `serve` has never begun. Their calls move on to another replica, or wait
+/// for this server's next process.
 ///
 /// # Failures
 ///
@@ -171,16 +172,16 @@ impl<'env> Service<'env> {
         self
     }
 
-    /// Sets how long [the stop](Self#the-stop) may take, plus 1 s for the last frames. The default
-    /// is 8 s, because Docker kills a process after 10 s. Time during which the process is
+    /// Sets how long [the stop](Self#the-stop) may take, plus 1.5 s for the last frames. The
+    /// default is 8 s, because Docker kills a process after 10 s. Time during which the process is
     /// suspended does not count.
     ///
     /// Choose a time in which you can handle a full inbox, apart from its questions, and then save
     /// your state. You can also lower [`Builder::inbox_capacity`]. At the deadline, the stop has
-    /// failed: the rest of the inbox is dropped, which ends [`serve`](Scope::serve) or your own
-    /// loop, and every `send` and `ask` fails.
+    /// failed. The service declines the questions in the inbox and drops the other messages, which
+    /// ends [`serve`](Scope::serve) or your own loop. After 0.5 s, every `send` and `ask` fails.
     ///
-    /// Your code then has 1 s to return, which is enough for a quick save. The log names whatever
+    /// Your code has one more second to return, enough for a quick save. The log names whatever
     /// still runs by file and line, including the closure of [`run`](Self::run). With
     /// [`Stop::on_signals`], the service then **exits the process with 1, even during a save.** With
     /// any other stop, `run` keeps waiting, because its threads may borrow your variables. A service

@@ -26,8 +26,8 @@ pub struct Scope<'scope, 'env: 'scope> {
     /// The inbox, for a `select!` loop in place of [`serve`](Self::serve). Read it until it ends,
     /// which is how such a loop learns of the stop. The example `election` does that.
     ///
-    /// Such a loop gets every question, however late in the stop, so it must
-    /// [decline](Asker::decline) them itself if they take long.
+    /// Such a loop gets questions until the [deadline](crate::Service::stop_timeout) of the stop,
+    /// so it must [decline](Asker::decline) them itself if they take long.
     pub inbox: &'scope Receiver<Envelope>,
     /// The [outbox](crate::Mailbox::outbox). It stays open until the service's threads have ended.
     pub outbox: &'scope Sender<Envelope>,

@@ -3,8 +3,9 @@
 //! | time of the stop | step, unless all tasks have ended |
 //! |---|---|
 //! | 0 | starts `before_drain`, and drains once that has ended |
-//! | half of the timeout | drains at the latest, and declines the waiting questions |
-//! | the timeout | fails the service, and empties the inbox, which ends its loops. The server shuts down by itself |
+//! | half of the timeout | drains at the latest, and declines the questions that wait for `serve` |
+//! | the timeout | fails the service, declines the remaining questions, and drops the other messages |
+//! | [`LAST_DECLINES`] later | the server shuts down by itself |
 //! | [`GRACE`] later | names the stuck tasks, and exits the process if the [`Stop`](super::Stop) allows that |
 
 use std::process;
@@ -13,6 +14,10 @@ use std::time::{Duration, Instant};
 use crate::service::error::Failure;
 use crate::service::shared::Shared;
 use crate::service::tasks::{Role, Running, Tasks};
+
+/// How long the server outlives the deadline, so that it can still send the declines of the
+/// questions that nobody has read.
+const LAST_DECLINES: Duration = Duration::from_millis(500);
 
 /// How long tasks get to end, and the closure to save its state, once every `send` and `ask` fails.
 /// The server needs as long for its last frames.
@@ -37,13 +42,15 @@ pub(super) fn run(shared: &Shared, timeout: Duration) {
     stopwatch.wait(timeout / 2, |running| {
         !running.has(Role::BeforeDrain) || !running.has(Role::Closure)
     });
-    shared.server.drain(timeout.saturating_sub(stopwatch.elapsed));
+    let server_timeout = timeout.saturating_add(LAST_DECLINES);
+    shared.server.drain(server_timeout.saturating_sub(stopwatch.elapsed));
     if stopwatch.wait(timeout / 2, Running::is_empty) {
         return;
     }
 
     shared.inbox.decline_further_questions();
     // A loop of the application's own reads only the channel, and would miss what a sweep keeps.
+    // Such a loop may yet begin, so without `serve` the questions have to wait for the deadline.
     let is_serving = shared.tasks.running().has(Role::Handler);
     if is_serving {
         shared.inbox.sweep();
@@ -57,7 +64,7 @@ pub(super) fn run(shared: &Shared, timeout: Duration) {
         shared.fail(Failure { text, cause: None });
     }
     shared.inbox.abandon();
-    stopwatch.wait(timeout.saturating_add(GRACE), Running::is_empty);
+    stopwatch.wait(server_timeout.saturating_add(GRACE), Running::is_empty);
     give_up(shared);
 }
 

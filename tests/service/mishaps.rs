@@ -367,6 +367,42 @@ fn a_closure_can_save_after_serve_has_used_the_whole_timeout() {
     });
 }
 
+/// Checks that the calls move on to the spare, although the program never reads its inbox.
+fn assert_unread_questions_move_on(program: fn(Service, Pid) -> Result<(), BoxError>) {
+    let mut stage = Stage::of(program, &[]);
+    stage.deliver(numbers(100));
+    let calls = ask(&stage.client, 200);
+    stage.service.stdout.until("queued");
+    stage.service.signal(Signal::TERM);
+
+    let finished = stage.assert_exits_with(1);
+    assert_last_words(&finished, &["100 messages in the inbox stayed unread"]);
+    stage.assert_spare_answers(&[calls], 200);
+}
+
+#[test]
+fn a_setup_that_outlasts_the_stop_fails_no_waiting_call() {
+    assert_unread_questions_move_on(|service, _| {
+        Ok(service.stop_timeout(Duration::from_millis(100)).run(|service| {
+            wait_until(|| service.inbox.len() == 300);
+            println!("queued");
+            hang()
+        })?)
+    });
+}
+
+#[test]
+fn a_closure_that_fails_and_leaves_a_stuck_thread_fails_no_waiting_call() {
+    assert_unread_questions_move_on(|service, _| {
+        Ok(service.stop_timeout(Duration::from_millis(100)).run(|service| {
+            service.spawn(|| hang());
+            wait_until(|| service.inbox.len() == 300);
+            println!("queued");
+            Err("the setup has failed".into())
+        })?)
+    });
+}
+
 #[test]
 fn a_dead_peer_fails_the_stop_by_the_messages_that_it_lacks() {
     let mut stage = Stage::new(&[]);
