@@ -101,8 +101,7 @@ impl<K: Send + 'static> Caller<K> {
     /// the result. To limit that memory, start the next call when you take a result.
     ///
     /// The server's output thread keeps the timeouts, so a `tracing` subscriber that blocks delays
-    /// them. A peer with an [outbox capacity](crate::Builder::outbox_capacity) below 256 can
-    /// [lack space](crate::AnswerError::Full) for large answers.
+    /// them.
     pub fn start(&self, key: K, peers: &[Pid], msg: impl Into<Bytes>, timeout: Duration) {
         let set = Arc::clone(&self.0);
         let on_result = move |result| {
