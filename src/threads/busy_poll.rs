@@ -17,7 +17,8 @@ use crate::time::Time;
 pub enum BusyPoll {
     /// The output thread polls for up to 250 µs before it sleeps, as long as more work usually
     /// arrives that soon. If it does not, or if the machine is busy, the thread spends less than 1 %
-    /// of its time on further tries.
+    /// of its time on further tries. It does not poll after it has sent several questions or answers
+    /// at once.
     #[default]
     Adaptive,
     /// The threads sleep as soon as there is no work.

@@ -36,6 +36,8 @@ pub(crate) struct OutboxIntake {
     /// The outbox from which the next loop iteration takes envelopes first.
     next_outbox: usize,
     taken: Taken,
+    /// Whether the latest envelopes were several questions or answers at once.
+    has_overlapping_calls: bool,
     /// Whether any peer blocks an outbox, or was reported as `Stalled` and not yet as `Flowing`.
     /// This lets `report_stalls` skip the peers when there is nothing to report.
     any_stall: bool,
@@ -77,6 +79,7 @@ impl OutboxIntake {
             registrar,
             next_outbox: 0,
             taken: Taken::default(),
+            has_overlapping_calls: false,
             any_stall: false,
             counters: Arc::clone(&shared.counters),
         }
@@ -99,6 +102,7 @@ impl OutboxIntake {
                 self.taken.bytes += bytes;
                 self.taken.outboxes += 1;
                 self.taken.last = at;
+                self.has_overlapping_calls = envelopes > 1 && self.outboxes[at].is_for_askers();
             }
             if self.taken.bytes >= MAX_TURN_BYTES {
                 self.next_outbox = first.wrapping_add(position + 1);
@@ -106,6 +110,10 @@ impl OutboxIntake {
             }
         }
         self.outboxes.retain(|outbox| !outbox.has_ended());
+    }
+
+    pub(super) fn has_overlapping_calls(&self) -> bool {
+        self.has_overlapping_calls
     }
 
     /// Returns whether the outboxes may have more envelopes that can be dispatched without waiting.

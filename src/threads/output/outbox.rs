@@ -215,7 +215,11 @@ impl OutboxReceiver {
     /// outboxes are dropped and empty. The outboxes for questions and answers do not count, because
     /// the server itself owns them.
     pub(super) fn keeps_server_open(&self) -> bool {
-        !self.has_ended && !self.stream.is_for_askers()
+        !self.has_ended && !self.is_for_askers()
+    }
+
+    pub(super) fn is_for_askers(&self) -> bool {
+        self.stream.is_for_askers()
     }
 
     /// Closes the outbox's channel, after saving its envelopes in `deferred` to be sent later.
