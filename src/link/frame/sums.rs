@@ -17,6 +17,7 @@ pub(crate) struct SharedSums {
     /// `None` if the sums are not shared.
     pieces: Option<Arc<[OnceLock<u32>]>>,
     /// The piece at which the body of this payload or fragment begins.
+    #[cfg_attr(not(any(feature = "zmq", test)), expect(dead_code, reason = "TLS needs no sums"))]
     first: u32,
 }
 
