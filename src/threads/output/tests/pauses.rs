@@ -82,3 +82,13 @@ fn a_status_from_after_a_pause_does_not_prolong_the_wait_for_a_stuck_reader() {
     bench.server.output.turn(at(4_000));
     assert_eq!(bench.run(at(60_000), at(70_000)), Some(at(60_000) + LINGER));
 }
+
+/// The thread may have no timer while the absence of a peer runs, for example if it is connecting.
+#[test]
+fn a_thread_without_a_timer_still_wakes_up_to_notice_a_pause() {
+    let options = ServerOptions { peers: Vec::new(), ..options() };
+    let heartbeat = options.limits.heartbeat;
+    let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
+    let Next::Wait(wait) = server.output.turn(NOW) else { panic!("the thread has no work") };
+    assert_eq!(wait.until, NOW + heartbeat);
+}
