@@ -96,9 +96,12 @@ impl<K: Send + 'static> Caller<K> {
     /// arrives in the [`Results`], together with `key`.
     ///
     /// The callers of a server have at most 256 questions under way to each peer, so that the peer
-    /// has space for their answers. Further questions wait in the order of their calls, and their
-    /// timeouts run meanwhile. A call keeps its message until it ends, and its answer until you take
-    /// the result. To limit that memory, start the next call when you take a result.
+    /// has space for their answers. Large answers to calls that have just timed out, or to this
+    /// server's previous process, can still take some of that space.
+    ///
+    /// The further questions of a caller wait in the order of their calls, and their timeouts run
+    /// meanwhile. A call keeps its message until it ends, and its answer until you take the result.
+    /// To limit that memory, start the next call when you take a result.
     ///
     /// The server's output thread keeps the timeouts, so a `tracing` subscriber that blocks delays
     /// them.
