@@ -278,9 +278,12 @@ impl<'env> Service<'env> {
     ///
     /// - The server cannot start.
     /// - Your code has [failed](Self#failures), or an ordinary message was returned.
-    /// - The stop has missed its [deadline](Self::stop_timeout).
+    /// - Your code has missed the [deadline](Self::stop_timeout) of the stop.
     /// - Messages other than questions have stayed in the inbox.
     /// - [`Server::shutdown`] fails, as when a dead peer lacks some of your messages.
+    ///
+    /// Answers and declines that have not arrived by the deadline fail only their calls, and the
+    /// server warns of them.
     ///
     /// # Panics
     ///
