@@ -10,8 +10,12 @@ use std::process::{Command, Stdio};
 /// `cargo test` builds the examples, unless `--test` selects a target. In that case, first run
 /// `cargo build --profile test --workspace --examples`, or the test runs an outdated program.
 pub fn example(name: &str) -> PathBuf {
-    let program = env::current_exe().unwrap().with_file_name("../examples").join(name);
-    assert!(program.exists(), "the example {name} is not built: run `cargo test` without `--test`");
+    // Cargo does not promise how deep in the profile's folder it puts a test.
+    let test = env::current_exe().unwrap();
+    let mut candidates = test.ancestors().map(|folder| folder.join("examples").join(name));
+    let Some(program) = candidates.find(|candidate| candidate.is_file()) else {
+        panic!("the example {name} is not built: run `cargo test` without `--test`");
+    };
     program
 }
 
