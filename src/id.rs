@@ -140,9 +140,8 @@ impl IncarnationNumber {
         // A fork also copies the keys of `RandomState`, so the hashed values must differ.
         let offset = RandomState::new().hash_one((process::id(), Instant::now())) % 1_000_000;
         let after = |last: u64| clock.max(last.saturating_add(1)).saturating_add(offset);
-        let last =
-            LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(after(last)));
-        Self(NonZeroU64::new(after(last.unwrap_or(0))).unwrap_or(NonZeroU64::MIN))
+        let last = LAST.update(Ordering::Relaxed, Ordering::Relaxed, after);
+        Self(NonZeroU64::new(after(last)).unwrap_or(NonZeroU64::MIN))
     }
 
     pub(crate) const fn from_wire(number: u64) -> Option<Self> {

@@ -98,10 +98,7 @@ impl Failure {
 
     /// Returns a copy whose reason has at most this many bytes.
     pub(super) fn shortened(&self, limit: usize) -> Self {
-        let mut end = limit.min(self.reason.len());
-        while !self.reason.is_char_boundary(end) {
-            end -= 1;
-        }
+        let end = self.reason.floor_char_boundary(limit);
         Self::new(self.server, &self.reason[..end])
     }
 }

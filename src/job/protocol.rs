@@ -319,10 +319,8 @@ impl Protocol {
             }
         } else if self.roster.have_all_met() {
             self.begin();
-        } else if is_overdue {
-            if let Some(no_show) = self.roster.no_show(self.settings.timeout) {
-                self.fail(no_show, now);
-            }
+        } else if is_overdue && let Some(no_show) = self.roster.no_show(self.settings.timeout) {
+            self.fail(no_show, now);
         }
     }
 

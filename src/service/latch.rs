@@ -1,6 +1,5 @@
 //! A flag that is set once, and for which threads can wait.
 
-use std::convert::Infallible;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use crate::wait;
 /// Opens once, for any number of threads. It is a channel that only ever disconnects, so that
 /// `select!` can wait for it.
 pub(super) struct Latch {
-    sender: Mutex<Option<Sender<Infallible>>>,
-    receiver: Receiver<Infallible>,
+    sender: Mutex<Option<Sender<!>>>,
+    receiver: Receiver<!>,
 }
 
 impl Default for Latch {
@@ -32,7 +31,7 @@ impl Latch {
     }
 
     /// Returns the channel, which is ready once the latch is open.
-    pub(super) fn channel(&self) -> &Receiver<Infallible> {
+    pub(super) fn channel(&self) -> &Receiver<!> {
         &self.receiver
     }
 

@@ -8,7 +8,7 @@ use crate::time::Time;
 
 /// A duration that stands for "no limit". It is longer than any server runs, but unlike
 /// `Duration::MAX`, it can be added to a time without overflow.
-pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+pub(crate) const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// Measures the time since the server started.
 #[derive(Clone, Copy, Debug)]

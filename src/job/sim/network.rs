@@ -348,8 +348,7 @@ impl Stream {
         if let Some((_, packet)) = self.unacknowledged.take_if(|(at, _)| *at != to.incarnation) {
             to.receive(from, packet);
         }
-        while self.queue.front().is_some_and(|&(arrival, _)| arrival <= now) {
-            let (_, packet) = self.queue.pop_front().unwrap();
+        while let Some((_, packet)) = self.queue.pop_front_if(|(arrival, _)| *arrival <= now) {
             self.unacknowledged = (random.u8(..4) == 0).then(|| (to.incarnation, packet.clone()));
             to.receive(from, packet);
         }

@@ -32,7 +32,7 @@ impl SharedSums {
 
     /// Returns the cache for the bytes from `start` to `end` of a whole body of `len` bytes.
     pub(super) fn slice(&self, start: usize, end: usize, len: usize) -> Self {
-        let is_piece = start % PIECE == 0 && end == len.min(start + PIECE);
+        let is_piece = start.is_multiple_of(PIECE) && end == len.min(start + PIECE);
         match u32::try_from(start / PIECE) {
             Ok(first) if is_piece => Self { pieces: self.pieces.clone(), first },
             _ => Self::NONE,

@@ -95,7 +95,7 @@ fn returned_envelopes_equal_the_sent_ones_but_are_addressed_to_the_peer() {
 fn envelopes_keep_their_slots_when_others_are_taken_out() {
     for_each_seed(|rng| {
         let sent = any_envelopes(rng);
-        let is_taken = |length: usize| length % 3 == 0;
+        let is_taken = |length: usize| length.is_multiple_of(3);
         let kept = split(pack(&sent), |slot| is_taken(slot.length)).kept;
         let entered = rng.usize(..=sent.len());
         let expected = sent[entered..].iter().filter(|it| !is_taken(it.msg.len())).cloned();

@@ -206,10 +206,10 @@ impl Process {
             }
         }
         let has_feedback = self.feedback.is_ready(self.input.logic.is_none());
-        if let (Some(output), Some(wait)) = (&self.output.logic, self.output.wait) {
-            if has_feedback || output.is_ready(wait) {
-                self.output.due = self.output.due.min(soon);
-            }
+        if let (Some(output), Some(wait)) = (&self.output.logic, self.output.wait)
+            && (has_feedback || output.is_ready(wait))
+        {
+            self.output.due = self.output.due.min(soon);
         }
     }
 

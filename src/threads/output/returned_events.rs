@@ -152,9 +152,8 @@ impl<T: Copy> ReturnedEvents<T> {
     /// Forgets the events that the application has read. Returns whether there were any.
     fn forget_up_to(&mut self, taken: u64) -> bool {
         let before = self.unread.len();
-        while let Some(oldest) = self.unread.front().filter(|oldest| oldest.number <= taken) {
+        while let Some(oldest) = self.unread.pop_front_if(|oldest| oldest.number <= taken) {
             self.unread_bytes -= oldest.bytes as usize;
-            self.unread.pop_front();
         }
         self.unread.len() < before
     }

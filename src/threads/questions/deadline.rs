@@ -100,7 +100,7 @@ mod tests {
     #[test]
     fn a_very_long_timeout_does_not_wrap_into_the_past() {
         let now = Time::after_start(Duration::from_secs(7));
-        for timeout in [Duration::from_secs(30 * 86_400), Duration::MAX] {
+        for timeout in [Duration::from_hours(30 * 24), Duration::MAX] {
             let sent = Deadline::after(timeout, now);
             assert!(!sent.has_passed(now));
             assert!(!sent.translate(now, now + MILLISECOND).has_passed(now + MILLISECOND));

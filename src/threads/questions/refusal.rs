@@ -56,8 +56,7 @@ pub(crate) fn reply(question: &Envelope, msg: Bytes) -> Envelope {
 pub(crate) fn reason(text: impl Display, max_message: u32) -> Bytes {
     let text = text.to_string();
     let limit = MAX_REASON.min(max_message as usize);
-    let end = (0..=limit.min(text.len())).rfind(|end| text.is_char_boundary(*end));
-    Bytes::copy_from_slice(&text.as_bytes()[..end.unwrap_or_default()])
+    Bytes::copy_from_slice(&text.as_bytes()[..text.floor_char_boundary(limit)])
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! `--metrics`: serves `/metrics` and `/live` over HTTP.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -100,7 +99,7 @@ async fn answer(stream: TcpStream, registry: Arc<Registry>) -> hyper::Result<()>
             "/live" => empty_response(StatusCode::OK),
             _ => empty_response(StatusCode::NOT_FOUND),
         };
-        async { Ok::<_, Infallible>(response) }
+        async { Ok::<_, !>(response) }
     });
     http1::Builder::new()
         .keep_alive(false)

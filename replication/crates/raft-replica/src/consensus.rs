@@ -601,11 +601,12 @@ impl Raft {
         // On slow links, two members often campaign at the same time. If both went on to a real
         // election, they could split the vote. To avoid that, both compare their logs and ids in
         // the same way (`outranks`), and the member that ranks lower abandons its own `PreVote`.
-        if let Role::Candidate(candidate) = &mut self.role {
-            if request.outranks(&self.node) && candidate.may_yield() {
-                candidate.yield_to_rival();
-                self.timer.reset();
-            }
+        if let Role::Candidate(candidate) = &mut self.role
+            && request.outranks(&self.node)
+            && candidate.may_yield()
+        {
+            candidate.yield_to_rival();
+            self.timer.reset();
         }
         request.grant_pre_vote(&mut self.node);
     }

@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use postcard::ser_flavors::Size;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -21,9 +20,9 @@ pub(crate) struct Malformed;
 /// Appends the encoding of one of the library's values to a buffer.
 pub(crate) fn encode<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
     // A buffer that grows step by step would copy large commands several times.
-    let result = postcard::serialize_with_flavor(value, Size::default()).and_then(|size| {
+    let result = postcard::serialized_size(value).and_then(|size| {
         buffer.reserve(size);
-        postcard::to_io(value, buffer)
+        postcard::serialize_with_flavor(value, &mut *buffer)
     });
     debug_assert!(result.is_ok(), "a vector accepts all bytes, and all lengths are known");
 }
@@ -31,12 +30,9 @@ pub(crate) fn encode<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
 /// Decodes a value that fills the whole buffer.
 pub(crate) fn decode<T: DeserializeOwned>(buffer: &Bytes) -> Result<T, Malformed> {
     SOURCE.set(buffer.clone());
-    let result = postcard::take_from_bytes(buffer);
+    let result = postcard::from_bytes_exact(buffer);
     SOURCE.take();
-    match result {
-        Ok((value, [])) => Ok(value),
-        _ => Err(Malformed),
-    }
+    result.map_err(|_| Malformed)
 }
 
 /// [`shared`] bytes as an element of a collection.
@@ -106,7 +102,7 @@ mod tests {
             "role": "Leader", "term": 2, "committed": 9, "durable": 9, "applied": 8, "conditions": [],
             "a_new_field": value,
         });
-        let buffer = postcard::to_stdvec(&Named(report)).unwrap();
+        let buffer = postcard::to_vec(&Named(report)).unwrap();
         let Named(report) = decode(&buffer.into())?;
         Ok(report)
     }

@@ -253,10 +253,11 @@ impl Route {
             None => self.successes.inc(),
             Some(code) => metrics.responses(endpoint.path(), code.name()).inc(),
         };
-        if let Some(latency_seconds) = &self.latency_seconds {
-            if !is_preflight && !is_watch {
-                latency_seconds.observe(line.arrival.elapsed().as_secs_f64());
-            }
+        if let Some(latency_seconds) = &self.latency_seconds
+            && !is_preflight
+            && !is_watch
+        {
+            latency_seconds.observe(line.arrival.elapsed().as_secs_f64());
         }
 
         if let Some(url) = handlers.leader.pid().and_then(|pid| public_urls.get(pid)) {

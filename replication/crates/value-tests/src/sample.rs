@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime};
 
 use chrono::{DateTime, FixedOffset, NaiveDate, Utc};
-use jiff::{Span, Timestamp, Zoned, civil};
+use jiff::{Span, Timestamp, ZonedDateTime, civil};
 use raft_service::raft_replica::Bytes;
 use raft_service::schemars::{self, JsonSchema};
 use rust_decimal::Decimal;
@@ -30,7 +30,7 @@ pub enum Sample {
     ChronoOffset(#[schemars(with = "Map<String>")] Map<DateTime<FixedOffset>>),
     ChronoDate(#[schemars(with = "Map<String>")] Map<NaiveDate>),
     JiffTimestamp(#[schemars(with = "Map<String>")] Map<Timestamp>),
-    JiffZoned(#[schemars(with = "Map<String>")] Map<Zoned>),
+    JiffZoned(#[schemars(with = "Map<String>")] Map<ZonedDateTime>),
     JiffDate(#[schemars(with = "Map<String>")] Map<civil::Date>),
     JiffSpan(#[schemars(with = "String")] Span),
     Decimal(#[schemars(with = "Map<String>")] Map<Decimal>),

@@ -436,11 +436,11 @@ impl Process {
         self.app.asking.answers += 1;
         audit.link(record.writer, self.pid).deliver(record, self.id);
         let id = QuestionId::of(answer);
-        if let (number, Meaning::Declined) = Meaning::of(answer) {
-            if let Some(attempt) = self.app.asking.attempt(id, number) {
-                attempt.declined = true;
-                audit.questions.accept_decline(id, record.writer);
-            }
+        if let (number, Meaning::Declined) = Meaning::of(answer)
+            && let Some(attempt) = self.app.asking.attempt(id, number)
+        {
+            attempt.declined = true;
+            audit.questions.accept_decline(id, record.writer);
         }
     }
 

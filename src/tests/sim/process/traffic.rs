@@ -19,11 +19,11 @@ impl Process {
     /// Reads the events, and passes them to the checks.
     pub(super) fn read_events(&mut self, world: &mut Context<'_>) {
         for event in self.events.try_iter() {
-            if let Event::Returned { peer, envelope, reason } = &event {
-                if Mode::of(envelope) == Mode::Plain {
-                    *world.audit.endings.returned.entry(self.id).or_default() += 1;
-                    self.app.flushing.note_returned(*peer, *reason);
-                }
+            if let Event::Returned { peer, envelope, reason } = &event
+                && Mode::of(envelope) == Mode::Plain
+            {
+                *world.audit.endings.returned.entry(self.id).or_default() += 1;
+                self.app.flushing.note_returned(*peer, *reason);
             }
             if let Event::Left { incarnation, finished, .. } = event {
                 world.audit.endings.check_goodbye(process_id(incarnation), finished);
@@ -307,7 +307,7 @@ impl Process {
 
     /// Drops the inbox. If the application wrote an odd number of envelopes, unread ones are lost.
     pub(crate) fn drop_inbox(&mut self, audit: &mut Audit, now: Time) {
-        if self.app.written % 2 == 0 {
+        if self.app.written.is_multiple_of(2) {
             self.read(usize::MAX, audit);
         }
         if let Some(inbox) = self.app.inbox.take() {

@@ -134,7 +134,7 @@ impl Producer<'_> {
                 && peer.queued + peer.in_flight == 0
         });
         self.update_stamps();
-        let message = postcard::to_stdvec(&self.stamps)?;
+        let message = postcard::to_vec(&self.stamps)?;
         Ok(self.outbox.send(Envelope::broadcast(message).with_id(FINAL))?)
     }
 
@@ -150,7 +150,7 @@ impl Producer<'_> {
 
     fn send_random(&mut self) -> Result<()> {
         let max_bytes = if fastrand::u16(..1_000) == 0 { MESSAGE_BYTES } else { 700 };
-        let mut message = postcard::to_stdvec(&self.stamps)?;
+        let mut message = postcard::to_vec(&self.stamps)?;
         message.resize(fastrand::usize(message.len()..max_bytes), padding(&self.stamps));
         if fastrand::u8(..3) == 0 {
             for stamp in &mut self.stamps {

@@ -142,7 +142,7 @@ impl Writes {
         // entries are durable. After a change of term, that vote or those entries may have been replaced before they
         // were ever written, so the message could be false.
         self.deferred.retain(|(_, message)| message.term == state.term);
-        let then = self.deferred.drain(..).collect();
+        let then = std::mem::take(&mut self.deferred);
         Some(Write { number, state, entries, then })
     }
 

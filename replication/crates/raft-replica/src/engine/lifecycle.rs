@@ -100,10 +100,10 @@ fn committed_version(log: &Log, mut sessions: Sessions) -> u32 {
     for entry in log.entries_from(log.start().index.next()) {
         let before = sessions.version();
         sessions.apply(&entry.payload);
-        if let Payload::Command(command) = &entry.payload {
-            if sessions.version() > before {
-                last_rise = Some(command);
-            }
+        if let Payload::Command(command) = &entry.payload
+            && sessions.version() > before
+        {
+            last_rise = Some(command);
         }
         let Some(rise) = last_rise else { continue };
         if sessions.get(rise.session).is_some_and(|session| session.acknowledged >= rise.sequence) {

@@ -389,10 +389,10 @@ impl Members {
             return Some(next);
         }
         let has_left = |pid: &Pid| self.departure.has_expired() || !router.reaches(*pid);
-        if current.leaving.keys().all(has_left) {
-            if let Some(next) = target::without_departed(current) {
-                return Some(next);
-            }
+        if current.leaving.keys().all(has_left)
+            && let Some(next) = target::without_departed(current)
+        {
+            return Some(next);
         }
         target::with_first_keys(current, self.addresses.file())
     }

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockWriteGuard};
 
 /// The state machine of a server. Readers never see a change that failed halfway.
 #[derive(Debug)]
@@ -49,6 +49,9 @@ impl<M: ?Sized> SharedMachine<M> {
         guard.is_poisoned = true;
         write(&mut guard.machine)?;
         guard.is_poisoned = false;
+        // Let the waiting readers in. After a plain unlock, the next change would take the lock
+        // before they wake up, so a backlog of changes would starve them.
+        RwLockWriteGuard::unlock_fair(guard);
         Ok(())
     }
 }
@@ -87,7 +90,11 @@ impl Drop for Inside {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
     use std::thread;
+    use std::time::Instant;
+
+    use harness::BOUND;
 
     use super::*;
 
@@ -98,5 +105,31 @@ mod tests {
         let during = machine.write(|()| thread::scope(|scope| scope.spawn(read).join().unwrap()));
         assert_eq!(during, Err(Unreadable::Locked));
         assert_eq!(read(), Err(Unreadable::Poisoned));
+    }
+
+    #[test]
+    fn changes_that_follow_each_other_at_once_do_not_starve_a_reader() {
+        let machine = SharedMachine::new(0);
+        let slow_change = |changes: &mut u32| {
+            thread::sleep(Duration::from_millis(2));
+            *changes += 1;
+            Ok::<(), ()>(())
+        };
+        let read_many_states = || {
+            let begun = Instant::now();
+            let mut states = BTreeSet::new();
+            while states.len() < 200 {
+                let left = BOUND.saturating_sub(begun.elapsed());
+                states.insert(machine.read(left, |changes| *changes)?);
+            }
+            Ok::<(), Unreadable>(())
+        };
+        thread::scope(|scope| {
+            let reader = scope.spawn(read_many_states);
+            while !reader.is_finished() {
+                machine.write(slow_change).unwrap();
+            }
+            assert_eq!(reader.join().unwrap(), Ok(()));
+        });
     }
 }

@@ -242,10 +242,10 @@ impl State {
         let bytes = command.content_size();
         self.count += 1;
         self.bytes += bytes;
-        if let Some((batch, waiting)) = self.fresh.last_mut() {
-            if let Some(position) = batch.append(&command, batch_bytes) {
-                return waiting.add(position, bytes, space_use);
-            }
+        if let Some((batch, waiting)) = self.fresh.last_mut()
+            && let Some(position) = batch.append(&command, batch_bytes)
+        {
+            return waiting.add(position, bytes, space_use);
         }
         let mut waiting = WaitingBatch::new();
         let claim = waiting.add(0, bytes, space_use);

@@ -100,10 +100,10 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
             return Ok(resume(files, &identity, owner, found)?);
         }
     }
-    if let Some(corruption) = &corruption {
-        if owner.listed_servers == 1 {
-            return Err(OpenError::OnlyCopy(corruption.clone()));
-        }
+    if let Some(corruption) = &corruption
+        && owner.listed_servers == 1
+    {
+        return Err(OpenError::OnlyCopy(corruption.clone()));
     }
     for member in unfinished {
         remove_unfinished(&MemberFiles::new(&directory, member))?;

@@ -226,10 +226,10 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
                 extremes.search(seed, &log)?;
             }
             version = version.max(final_version(&log));
-            if samples.len() < clock::MAX_SAMPLES {
-                if let Some(sample) = clock::Sample::new(seed, log) {
-                    samples.push(sample);
-                }
+            if samples.len() < clock::MAX_SAMPLES
+                && let Some(sample) = clock::Sample::new(seed, log)
+            {
+                samples.push(sample);
             }
         }
         clock::check(&self.subject.machine, samples)?;

@@ -200,10 +200,10 @@ impl TrackedBody {
     }
 
     fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if let Progress::Small { received_bytes } = self.progress {
-            if let Some(bytes) = self.upload_size(received_bytes) {
-                self.progress = Progress::Queued(self.tracker.queue_upload(self.lane, bytes));
-            }
+        if let Progress::Small { received_bytes } = self.progress
+            && let Some(bytes) = self.upload_size(received_bytes)
+        {
+            self.progress = Progress::Queued(self.tracker.queue_upload(self.lane, bytes));
         }
         if let Progress::Queued(released) = &mut self.progress {
             // The table sends no message. It releases the upload by dropping the sender, so the

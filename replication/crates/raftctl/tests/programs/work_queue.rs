@@ -181,8 +181,7 @@ release!(UnloadedField, 0, Command, #[serde(skip_deserializing)]);
 fn is_refused(job: u64) -> bool {
     match RELEASE.as_str() {
         "wrong-response" => job == 3,
-        #[allow(clippy::manual_is_multiple_of, reason = "that method needs Rust 1.87")]
-        "forgetful" => job >= FIRST_RARE_JOB && job % 5 == 0,
+        "forgetful" => job >= FIRST_RARE_JOB && job.is_multiple_of(5),
         _ => false,
     }
 }

@@ -185,7 +185,7 @@ fn write(
     for first in records {
         batch.resize(HEADER_BYTES, 0);
         for (record, callback) in iter::once(first).chain(records.try_iter()) {
-            bincode::serialize_into(&mut batch, &record)?;
+            postcard::to_extend(&record, &mut batch)?;
             callbacks.push(callback);
             match record {
                 Record::Entries(entries) => {

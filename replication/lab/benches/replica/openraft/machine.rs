@@ -39,7 +39,7 @@ impl Counter {
 
     async fn save(&self, meta: &SnapshotMetaOf<Types>, count: u64) -> io::Result<()> {
         let path = self.snapshot_path.clone();
-        let bytes = bincode::serialize(&(meta, count)).map_err(io::Error::other)?;
+        let bytes = postcard::to_vec(&(meta, count)).map_err(io::Error::other)?;
         let write = move || fs::write(&path, bytes).and_then(|()| File::open(path)?.sync_all());
         tokio::task::spawn_blocking(write).await??;
         self.state.lock().snapshot = Some((meta.clone(), count));

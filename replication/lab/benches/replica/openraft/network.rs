@@ -1,4 +1,4 @@
-//! Frames of bincode over TCP. Appends are pipelined, and connections are reused.
+//! Frames of postcard over TCP. Appends are pipelined, and connections are reused.
 
 use std::io;
 
@@ -227,14 +227,14 @@ impl Reader {
         let length = self.socket.read_u32_le().await? as usize;
         self.buffer.resize(length.max(self.buffer.len()), 0);
         self.socket.read_exact(&mut self.buffer[..length]).await?;
-        bincode::deserialize(&self.buffer[..length]).map_err(io::Error::other)
+        postcard::from_bytes(&self.buffer[..length]).map_err(io::Error::other)
     }
 }
 
 impl Writer {
     async fn send(&mut self, value: impl Serialize) -> io::Result<()> {
         self.buffer.resize(4, 0);
-        bincode::serialize_into(&mut self.buffer, &value).map_err(io::Error::other)?;
+        postcard::to_extend(&value, &mut self.buffer).map_err(io::Error::other)?;
         let length = self.buffer.len() as u32 - 4;
         self.buffer[..4].copy_from_slice(&length.to_le_bytes());
         self.socket.write_all(&self.buffer).await

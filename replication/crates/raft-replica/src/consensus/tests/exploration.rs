@@ -78,7 +78,7 @@ fn explore(seed: u64) {
         delivered: Vec::new(),
         random,
     };
-    exploration.cluster.keeps_history = seed % 2 == 0;
+    exploration.cluster.keeps_history = seed.is_multiple_of(2);
     exploration.choose_limits();
     for _ in 0..600 {
         exploration.step();

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Duration;
 
-use goldenscript::Command;
+use goldenscript::{Command, Context};
 
 use super::cluster::{Cluster, Content, Envelope, id, voters};
 use super::disk::Job;
@@ -52,10 +52,12 @@ struct Transcript {
 }
 
 impl goldenscript::Runner for Transcript {
-    fn run(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
         let mut numbers = Vec::new();
         for argument in &command.args {
-            numbers.push(argument.parse::<u64>()?);
+            numbers.push(argument.to_string().parse::<u64>()?);
         }
         self.execute(&command.name, &numbers)?;
         Ok(std::mem::take(&mut self.output))

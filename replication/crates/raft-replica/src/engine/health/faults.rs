@@ -206,10 +206,10 @@ fn fault_of_sender(
     if cluster.is_some() && packet.cluster.is_some() {
         return (cluster != packet.cluster).then_some(PeerFault::ForeignCluster);
     }
-    if let Content::JoinRequest(request) = &packet.content {
-        if let Err(TooOld { cluster, program }) = sessions.check_version(request.version) {
-            return Some(PeerFault::TooOld { cluster, program });
-        }
+    if let Content::JoinRequest(request) = &packet.content
+        && let Err(TooOld { cluster, program }) = sessions.check_version(request.version)
+    {
+        return Some(PeerFault::TooOld { cluster, program });
     }
     let member = membership.member_at(packet.from.pid)?;
     (member != packet.from.member).then_some(PeerFault::LostData)

@@ -118,7 +118,7 @@ impl BatchHeader {
 /// segment. The offset matters because the frame counts the batch's all-zero sectors, and the
 /// offset determines where the sector boundaries fall.
 pub(crate) fn seal(batch: &mut [u8], offset: u64, member: MemberId) {
-    assert!(offset % FRAME as u64 == 0, "a frame at byte {offset} could span two sectors");
+    assert!(offset.is_multiple_of(FRAME as u64), "a frame at byte {offset} could span two sectors");
     let frame = Frame { size: batch.len() as u64, zero_parts: count_zero_parts(batch, offset) };
     batch[..FRAME].copy_from_slice(&frame.encode(member));
 }

@@ -275,11 +275,11 @@ impl<F: Files> Iterator for ReplacedEntries<F> {
     type Item = io::Result<LogEntry>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.buffer.is_empty() {
-            if let Err(error) = self.fill_buffer() {
-                self.term_ends.clear();
-                return Some(Err(error));
-            }
+        if self.buffer.is_empty()
+            && let Err(error) = self.fill_buffer()
+        {
+            self.term_ends.clear();
+            return Some(Err(error));
         }
         self.buffer.pop_front().map(Ok)
     }

@@ -92,7 +92,7 @@ impl<T: File> Appender<T> {
             let written = self.file.write_at(part, self.size);
             self.failure.record(written)?;
             self.size += part.len() as u64;
-            if self.size % SYNC_INTERVAL == 0 {
+            if self.size.is_multiple_of(SYNC_INTERVAL) {
                 self.sync()?;
             }
             bytes = rest;

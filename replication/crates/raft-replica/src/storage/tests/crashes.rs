@@ -238,10 +238,10 @@ fn random_entries(random: &mut fastrand::Rng, term: u64, first: u64) -> Vec<LogE
         let count = if random.u8(..4) == 0 { 3 } else { 1 };
         last += u64::from(count);
         let mut entry = entry(term, last);
-        if let Payload::Command(command) = &mut entry.payload {
-            if count > 1 {
-                command.body = CommandBatch::of_count(count);
-            }
+        if let Payload::Command(command) = &mut entry.payload
+            && count > 1
+        {
+            command.body = CommandBatch::of_count(count);
         }
         entries.push(entry);
     }

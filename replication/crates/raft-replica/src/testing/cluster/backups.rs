@@ -26,10 +26,10 @@ impl<M: StateMachine> Cluster<M> {
         };
         let mut backup = Vec::new();
         let result = source.and_then(|source| source.write(&mut backup));
-        if result.as_ref().is_err_and(BackupError::suggests_corruption) {
-            if let Some(process) = &mut self.server(pid).process {
-                process.parts.engine.handle_report(JobResult::Snapshot(SnapshotReport::Unreadable));
-            }
+        if result.as_ref().is_err_and(BackupError::suggests_corruption)
+            && let Some(process) = &mut self.server(pid).process
+        {
+            process.parts.engine.handle_report(JobResult::Snapshot(SnapshotReport::Unreadable));
         }
         result.map(|_| backup)
     }

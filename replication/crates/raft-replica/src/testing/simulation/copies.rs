@@ -77,11 +77,11 @@ impl<'a, M: Comparable> Copies<'a, M> {
         let entry = step.entry_for(Callback::OnDeadline, log::start());
         handle_deadline(&mut self.restarted, &entry)?;
         let mut repetition = Ok(());
-        if let Some(request) = step.request.as_ref().filter(|_| self.restarted != self.original) {
-            if !self.effective.insert(request.id) {
-                repetition =
-                    Check::Repetition.compare(("once", &self.restarted), ("twice", &self.original));
-            }
+        if let Some(request) = step.request.as_ref().filter(|_| self.restarted != self.original)
+            && !self.effective.insert(request.id)
+        {
+            repetition =
+                Check::Repetition.compare(("once", &self.restarted), ("twice", &self.original));
         }
         let entry = step.entry_for(Callback::Apply, log::start());
         let other = handle_command(&mut self.restarted, step, &entry)?;

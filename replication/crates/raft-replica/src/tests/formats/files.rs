@@ -1,6 +1,6 @@
 //! A data directory, its backup, and the effects of their entries.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -208,7 +208,7 @@ fn a_large_snapshot_keeps_its_encoding() {
     ]);
     let Opened { snapshots, .. } = open(&SimulatedDisk::new(SEGMENT_BYTES), MEMBER);
     let mut writer = snapshots.create(LogId { term: Term(1), index: Index(2) }).unwrap();
-    postcard::to_io(&outcomes, &mut writer).unwrap();
+    writer.write_all(&postcard::to_vec(&outcomes).unwrap()).unwrap();
     io::copy(&mut io::repeat(7).take(600_000), &mut writer).unwrap();
     let id = writer.finish().unwrap();
     let hash = xxh3_64(&snapshots.open_outgoing(id).unwrap().read_chunk(0, id.size).unwrap());

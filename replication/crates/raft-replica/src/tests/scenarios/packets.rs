@@ -46,7 +46,7 @@ fn mutate(packet: &Packet, random: &mut Rng) -> Packet {
                     let Some(last) = bytes[at..].iter().position(|byte| *byte < 0x80) else {
                         continue;
                     };
-                    let varint = postcard::to_stdvec(&random.choice(EXTREMES).unwrap()).unwrap();
+                    let varint = postcard::to_vec(&random.choice(EXTREMES).unwrap()).unwrap();
                     bytes.splice(at..=at + last, varint);
                 }
             }

@@ -41,7 +41,7 @@ impl Command {
     }
 
     pub(super) fn encode(&self) -> Bytes {
-        postcard::to_stdvec(self).unwrap().into()
+        postcard::to_vec(self).unwrap().into()
     }
 
     pub(super) fn response(&self) -> Bytes {

@@ -74,7 +74,7 @@ impl StateMachine for Queue {
 
 impl State for Queue {
     fn snapshot(&self) -> Snapshot {
-        let bytes = postcard::to_stdvec(&self.feed).unwrap();
+        let bytes = postcard::to_vec(&self.feed).unwrap();
         Snapshot::new(move |file| file.write_all(&bytes))
     }
 
