@@ -46,6 +46,9 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: mdbook@0.5
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: ${{ matrix.command }}
 
   nightly:
@@ -101,14 +104,14 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       # The `rust-version` of Cargo.toml.
-      - run: rustup toolchain install 1.85 --profile minimal
+      - run: rustup toolchain install 1.100 --profile minimal
       - uses: Swatinem/rust-cache@v2
-      - run: cargo +1.85 check --locked --workspace --lib --bins --all-features
-      - run: cargo +1.85 check --locked --workspace --lib --bins --all-features
+      - run: cargo +1.100 check --locked --workspace --lib --bins --all-features
+      - run: cargo +1.100 check --locked --workspace --lib --bins --all-features
         working-directory: replication
       # With `CXX=false`, any attempt to compile libzmq fails.
-      - run: CXX=false cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls
-      - run: CXX=false cargo +1.85 check --locked --workspace --exclude value-tests --lib --bins --no-default-features --features prometheus,testing,tls
+      - run: CXX=false cargo +1.100 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls
+      - run: CXX=false cargo +1.100 check --locked --workspace --exclude value-tests --lib --bins --no-default-features --features prometheus,testing,tls
         working-directory: replication
 
   cross:

@@ -2,6 +2,18 @@
 
 . ../.ci/steps.sh
 
+# Installs Node.js into the target folder if it is missing or too old, as that of Debian is.
+need_node() {
+    local tools="$CARGO_TARGET_DIR/node"
+    PATH="$tools/bin:$PATH"
+    if node --eval 'process.exitCode = Number(parseInt(process.versions.node) < 26)' 2>/dev/null; then return; fi
+    if ! command -v micromamba >/dev/null; then
+        echo "Node.js 26 is missing. Install it, or install micromamba so that this script can." >&2
+        exit 1
+    fi
+    micromamba create --yes --quiet --prefix "$tools" --channel conda-forge nodejs=26
+}
+
 # Installs Ansible and its linter into the target folder if they are missing.
 need_ansible() {
     local tools="$CARGO_TARGET_DIR/ansible"
@@ -9,5 +21,5 @@ need_ansible() {
     if [ -x "$tools/bin/ansible-lint" ]; then return; fi
     python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv
     python3 -m venv "$tools"
-    "$tools/bin/pip" install --quiet --disable-pip-version-check 'ansible-core==2.19.*' 'ansible-lint==26.*'
+    "$tools/bin/pip" install --quiet --disable-pip-version-check 'ansible-core==2.19.*' 'ansible-lint==27.*'
 }

@@ -4,15 +4,16 @@
  * `status` and `code` are those of the last error, such as 400 and "refused". The code is undefined unless the
  * service itself responded.
  */
-export class Failed extends Error {
+export declare class Failed extends Error {
+    status: number | undefined;
+    code: string | undefined;
+    name: string;
     /**
      * @param {string} message
      * @param {number} [status]
      * @param {string} [code]
      */
     constructor(message: string, status?: number, code?: string);
-    status: number | undefined;
-    code: string | undefined;
 }
 /**
  * The command may have been applied, or may be applied later. Continue with `propose(command, error.id)`.
@@ -20,15 +21,16 @@ export class Failed extends Error {
  * `status` and `code` are as in `Failed`. After "expired", "response_lost", "invalid_response" or "reused", only a query
  * can show what happened.
  */
-export class Unknown extends Error {
+export declare class Unknown extends Error {
+    id: string;
+    status: number | undefined;
+    code: string | undefined;
+    name: string;
     /**
      * @param {string} id
      * @param {Failed} cause
      */
     constructor(id: string, cause: Failed);
-    id: string;
-    status: number | undefined;
-    code: string | undefined;
 }
 /**
  * Results contain a `BigInt` for each integer that is too large for a number. Commands and queries may contain them too.
@@ -38,7 +40,8 @@ export class Unknown extends Error {
  * @template [Query=any]
  * @template [Answer=any]
  */
-export class Client<Command = any, Response = any, Query = any, Answer = any> {
+export declare class Client<Command = any, Response = any, Query = any, Answer = any> {
+    #private;
     /**
      * @param {string[]} urls The servers of the cluster.
      * @param {{token?: string, timeout?: number}} [options] `token` is a bearer token. A call gives up after `timeout`
@@ -81,5 +84,4 @@ export class Client<Command = any, Response = any, Query = any, Answer = any> {
      * @returns {Promise<string>}
      */
     newId(): Promise<string>;
-    #private;
 }

@@ -3,7 +3,7 @@
 /**
  * Calls a service that is built with raft-service, exactly once through any failover.
  *
- * Install this file with npm, or copy it. It has no dependencies, and runs in browsers and in Node 20 or later.
+ * Install this file with npm, or copy it. It has no dependencies, and runs in browsers and in Node 26 or later.
  *
  *     const client = new Client(["http://localhost:8081", "http://localhost:8082", "http://localhost:8083"]);
  *     const receipt = await client.propose({ Book: { item: "seat", customer: "Ada" } });
@@ -444,7 +444,7 @@ function decode(bytes) {
   const text = new TextDecoder("utf-8", { fatal: true }).decode(bytes);
   const value = JSON.parse(text);
   if (!/\d{16}/.test(text)) return value;
-  // In Node 20, a reviver cannot see the digits of a number. A second parse reads them as strings.
+  // In older browsers, a reviver cannot see the digits of a number. A second parse reads them as strings.
   return restoreIntegers(value, JSON.parse(quoteLargeIntegers(text)));
 }
 

@@ -61,19 +61,16 @@ pub enum Language {
 impl Language {
     /// Returns the command that runs this code beside a copy of the client.
     pub fn script(self, site: &Site, code: &str) -> Command {
-        let (interpreter, option, library, script) = match self {
-            Self::Python => ("python3", "-B", "raft_service_client.py", "script.py"),
-            // Debian 12 ships Node 18, which otherwise lacks the global `crypto`.
-            Self::JavaScript => {
-                ("node", "--experimental-global-webcrypto", "raft-service-client.mjs", "script.mjs")
-            }
+        let (interpreter, library, script) = match self {
+            Self::Python => ("python3", "raft_service_client.py", "script.py"),
+            Self::JavaScript => ("node", "raft-service-client.mjs", "script.mjs"),
             Self::Rust => panic!("Rust runs in the process of the test"),
         };
         let clients = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../clients");
         site.write(library, fs::read(clients.join(library)).unwrap());
         site.write(script, code);
         let mut command = site.command(interpreter);
-        command.args([option, script]);
+        command.arg(script);
         command
     }
 }
