@@ -2,6 +2,7 @@
 
 mod mixed;
 
+use std::assert_matches;
 use std::thread;
 use std::time::Duration;
 
@@ -107,7 +108,7 @@ fn the_timeout_of_a_drain_releases_a_blocked_handler() {
     server_one.drain(Duration::from_millis(10));
     within_bound("the handlers end", move || {
         sender.join().unwrap();
-        assert!(matches!(caller.join().unwrap(), Err(NoAnswer::Ended { .. })));
+        assert_matches!(caller.join().unwrap(), Err(NoAnswer::Ended { .. }));
     });
     await_warning(&log, "server 1 shuts down, because its drain has timed out");
     let losses = try_shut_down(server_one).unwrap_err().report.losses;
@@ -141,7 +142,7 @@ fn further_outboxes_and_answers_fail_once_a_drain_has_timed_out() {
         outbox.send(Envelope::to(TWO, "too late")).unwrap_err();
     }
     let refused = server_one.asker().answer(&question, "too late");
-    assert!(matches!(refused, Err(AnswerError::Ended)), "{refused:?}");
+    assert_matches!(refused, Err(AnswerError::Ended));
 }
 
 #[test]
@@ -157,7 +158,7 @@ fn a_drainer_ends_a_finish_that_waits_for_a_stuck_peer() {
 
     within_bound("the drain returns", move || drainer.drain(Duration::ZERO));
     let losses = finishing.join().unwrap().report.losses;
-    assert!(matches!(losses[..], [Loss::Unacknowledged { count: 1, .. }]), "{losses:?}");
+    assert_matches!(losses[..], [Loss::Unacknowledged { count: 1, .. }], "{losses:?}");
 }
 
 #[test]

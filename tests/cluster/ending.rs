@@ -1,6 +1,7 @@
 //! How a server ends: by `finish`, after its last outbox is dropped, by a drop or a shutdown, or
 //! with a panic. The simulation checks how long each of them waits.
 
+use std::assert_matches;
 use std::thread;
 use std::time::Duration;
 
@@ -172,7 +173,7 @@ fn an_inbox_that_ends_without_a_stopped_peer_makes_finish_fail() {
     drop(one.outbox);
     assert_eq!(until_end(&one.inbox).count(), 0);
     let losses = fail_to_finish(server_one).report.losses;
-    assert!(matches!(losses[..], [Loss::PeerLost { peer: TWO, .. }]), "{losses:?}");
+    assert_matches!(losses[..], [Loss::PeerLost { peer: TWO, .. }], "{losses:?}");
     stopping.join().unwrap();
 }
 
@@ -300,7 +301,7 @@ fn an_idle_server_ends_although_its_peer_has_not_finished() {
     assert_eq!(until_end(&one.inbox).count(), 0);
     until_end(server_one.events()).count();
     let change = server_one.reconfigure(&cluster.config);
-    assert!(matches!(change, Err(ReconfigureError::Ended)), "{change:?}");
+    assert_matches!(change, Err(ReconfigureError::Ended));
     assert_eq!(finish(server_one).ended, EndCause::Idle);
 }
 
@@ -353,7 +354,7 @@ fn a_shutdown_accounts_for_every_message_of_busy_senders() {
 fn a_url_belongs_to_one_server_at_a_time() {
     for cluster in [Cluster::new(1), Cluster::over_tcp(1), Cluster::simulated(1)] {
         let (_mailbox, server) = cluster.start(ONE);
-        assert!(matches!(cluster.builder(ONE).start(), Err(StartError::Bind { .. })));
+        assert_matches!(cluster.builder(ONE).start(), Err(StartError::Bind { .. }));
         shut_down(server);
         drop(cluster.start(ONE));
     }
@@ -364,7 +365,7 @@ fn a_channel_that_is_too_large_is_rejected() {
     let cluster = Cluster::new(1);
     let builder = || cluster.builder(ONE);
     for builder in [builder().outbox_capacity(usize::MAX), builder().inbox_capacity(usize::MAX)] {
-        assert!(matches!(builder.start(), Err(StartError::Capacity { .. })));
+        assert_matches!(builder.start(), Err(StartError::Capacity { .. }));
     }
 }
 

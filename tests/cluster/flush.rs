@@ -1,5 +1,6 @@
 //! Waiting until messages have arrived.
 
+use std::assert_matches;
 use std::thread;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ fn a_timeout_has_a_diagnosis_and_cancels_nothing() {
     let (one, server_one) = cluster.start(ONE);
     one.outbox.send(Envelope::to(TWO, "patient")).unwrap();
     let error = server_one.flush(TWO, Duration::ZERO).unwrap_err();
-    assert!(matches!(error, FlushError::TimedOut { diagnosis: Some(_), .. }), "{error}");
+    assert_matches!(error, FlushError::TimedOut { diagnosis: Some(_), .. });
     assert!(error.to_string().starts_with("the flush to peer 2 has timed out; peer 2 at"));
 
     let (two, _server_two) = cluster.start(TWO);
@@ -67,14 +68,14 @@ fn a_message_that_was_returned_before_its_peer_was_added_fails_the_flush() {
     }
     poll("both messages to return", || server_one.stats().no_such_peer, |count| *count == 2);
     for pid in [ONE, TWO] {
-        assert!(matches!(server_one.flush(pid, BOUND), Err(FlushError::NoSuchPeer { .. })));
+        assert_matches!(server_one.flush(pid, BOUND), Err(FlushError::NoSuchPeer { .. }));
     }
 
     server_one.reconfigure(&cluster.config).unwrap();
     let Err(FlushError::Lost { losses, .. }) = server_one.flush(TWO, BOUND) else {
         panic!("the flush hides the loss");
     };
-    assert!(matches!(losses[..], [Loss::Returned { reason: ReturnReason::NoSuchPeer, .. }]));
+    assert_matches!(losses[..], [Loss::Returned { reason: ReturnReason::NoSuchPeer, .. }]);
     server_one.flush(THREE, BOUND).unwrap();
 }
 
@@ -90,7 +91,7 @@ fn a_server_that_has_ended_by_itself_answers_from_its_final_losses() {
     until_end(server_one.events()).count();
 
     server_one.flush(TWO, Duration::MAX).unwrap();
-    assert!(matches!(server_one.flush(THREE, Duration::MAX), Err(FlushError::NoSuchPeer { .. })));
+    assert_matches!(server_one.flush(THREE, Duration::MAX), Err(FlushError::NoSuchPeer { .. }));
 }
 
 #[test]
@@ -125,7 +126,7 @@ fn a_server_can_finish_while_a_thread_keeps_flushing() {
         }
         finish(server_one);
         assert_eq!(two.inbox.len(), 1_000);
-        assert!(matches!(background.join().unwrap(), FlushError::Ended { pid: TWO, .. }));
+        assert_matches!(background.join().unwrap(), FlushError::Ended { pid: TWO, .. });
     }
 }
 

@@ -1,6 +1,7 @@
 //! Servers that listen elsewhere than at their url, as in containers and behind NAT. A proxy stands
 //! for the router.
 
+use std::assert_matches;
 use std::fs;
 use std::net::TcpStream;
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
@@ -33,7 +34,7 @@ fn a_running_server_gets_another_url_if_it_listens_at_the_same_address() {
     assert_eq!(receive(&one).msg, "found");
 
     let refused = server_one.reconfigure(&behind(&after, &free_url())).unwrap_err();
-    assert!(matches!(refused, ReconfigureError::OtherUrl { pid: ONE, .. }), "{refused}");
+    assert_matches!(refused, ReconfigureError::OtherUrl { pid: ONE, .. });
 }
 
 #[test]
@@ -53,7 +54,7 @@ fn a_reload_may_spell_out_all_addresses_unless_that_changes_the_filter() {
     {
         let (_one, server) = network.start(&config([old]), ONE).unwrap();
         let error = server.reconfigure(&config([new])).unwrap_err();
-        assert!(matches!(error, ReconfigureError::OtherFilter { pid: ONE, .. }), "{error}");
+        assert_matches!(error, ReconfigureError::OtherFilter { pid: ONE, .. });
         let text = error.to_string();
         assert!(text.contains(effect) && text.contains("restart server 1"), "{text}");
     }

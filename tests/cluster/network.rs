@@ -1,5 +1,6 @@
 //! The network of the feature `testing`: each fault does what its documentation says.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use raft_cluster::{Envelope, Event, Mailbox, Pid};
@@ -112,10 +113,7 @@ fn an_aborted_server_is_down_and_its_successor_is_a_new_process() {
     assert_eq!(until_end(&two.inbox).count(), 0);
     let event =
         await_event(&server_one, |event| matches!(event, Event::Down { .. } | Event::Left { .. }));
-    assert!(
-        matches!(event, Event::Down { incarnation, .. } if incarnation == aborted),
-        "{event:?}"
-    );
+    assert_matches!(event, Event::Down { incarnation, .. } if incarnation == aborted);
 
     let (two, server_two) = cluster.start(TWO);
     assert_ne!(server_two.incarnation(), aborted);

@@ -1,5 +1,6 @@
 //! Floating-point numbers in JSON. `.ci/package` repeats this without the features of the tests.
 
+use std::assert_matches;
 use std::thread;
 
 use harness::BOUND;
@@ -43,11 +44,11 @@ fn each_method_that_encodes_json_refuses_nan_and_the_infinities() {
         Envelope::json(TWO, &number).unwrap_err();
         question.reply_json(&number).unwrap_err();
         let answered = server_two.asker().answer_json(&question, &number);
-        assert!(matches!(answered, Err(AnswerError::Encode(_))), "{answered:?}");
+        assert_matches!(answered, Err(AnswerError::Encode(_)));
         let asked = server_one.asker().ask_json::<()>(TWO, &number, BOUND);
-        assert!(matches!(asked, Err(AskError::Encode(_))), "{asked:?}");
+        assert_matches!(asked, Err(AskError::Encode(_)));
         let asked = server_one.asker().ask_any_json::<()>(&[TWO], &number, BOUND);
-        assert!(matches!(asked, Err(AskError::Encode(_))), "{asked:?}");
+        assert_matches!(asked, Err(AskError::Encode(_)));
     }
 
     server_two.asker().answer_json(&question, &1.5).unwrap();

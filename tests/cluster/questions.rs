@@ -5,6 +5,7 @@ mod backpressure;
 mod caller;
 mod refusals;
 
+use std::assert_matches;
 use std::thread;
 use std::time::Duration;
 
@@ -102,7 +103,7 @@ fn a_late_answer_is_dropped() {
     let [(one, server_one), (two, _server_two)] = cluster.start_all();
     let asker = server_one.asker();
     let soon = Duration::from_millis(10);
-    assert!(matches!(asker.ask(TWO, "first", soon), Err(NoAnswer::TimedOut { .. })));
+    assert_matches!(asker.ask(TWO, "first", soon), Err(NoAnswer::TimedOut { .. }));
     let second = thread::spawn(move || asker.ask(TWO, "second", BOUND));
     let questions = match receive(&two) {
         // The first question may have timed out before it was sent.
@@ -188,7 +189,7 @@ fn a_one_way_message_cannot_be_answered() {
     let [(one, _server_one), (two, server_two)] = cluster.start_all();
     one.outbox.send(Envelope::broadcast("news")).unwrap();
     let refused = server_two.asker().answer(&receive(&two), "echo");
-    assert!(matches!(refused, Err(AnswerError::NotAQuestion)), "{refused:?}");
+    assert_matches!(refused, Err(AnswerError::NotAQuestion));
     assert_eq!(finish(server_two).stats.peer(ONE).unwrap().accepted, 0);
 }
 
@@ -205,7 +206,7 @@ fn an_unanswered_question_returns_the_reason() {
     assert!(!too_large.may_have_run());
     let NoAnswer::Returned { pid: TWO, reason, .. } = too_large else { panic!("{too_large}") };
     assert_eq!(too_large.to_string(), format!("the question to peer 2 was returned: {reason}"));
-    assert!(matches!(reason, ReturnReason::TooLarge { limit: 1_000, .. }), "{reason:?}");
+    assert_matches!(reason, ReturnReason::TooLarge { limit: 1_000, .. });
 
     let ask = |asker: &Asker| {
         let asker = asker.clone();
@@ -214,14 +215,14 @@ fn an_unanswered_question_returns_the_reason() {
     let question = ask(&asker);
     assert!(receive(&two).is_question());
     shut_down(server_two);
-    assert!(matches!(question.join().unwrap(), Err(NoAnswer::PeerGone { .. })));
+    assert_matches!(question.join().unwrap(), Err(NoAnswer::PeerGone { .. }));
 
     // A question waits until its peer starts.
     let question = ask(&asker);
     let (two, _server_two) = cluster.start(TWO);
     assert!(receive(&two).is_question());
     shut_down(server_one);
-    assert!(matches!(question.join().unwrap(), Err(NoAnswer::Ended { may_have_run: true, .. })));
+    assert_matches!(question.join().unwrap(), Err(NoAnswer::Ended { may_have_run: true, .. }));
 }
 
 #[test]
@@ -234,7 +235,7 @@ fn a_crash_fails_the_open_call_and_the_next_process_gets_only_later_questions() 
     await_stats(&server_two, ONE, |peer| peer.received == 1);
     server_two.abort();
     let error = open_call.result().unwrap_err();
-    assert!(matches!(error, NoAnswer::PeerGone { pid: TWO, may_have_run: true, .. }), "{error}");
+    assert_matches!(error, NoAnswer::PeerGone { pid: TWO, may_have_run: true, .. });
     let beginning = "peer 2 is unavailable; peer 2 at ";
     assert!(error.to_string().starts_with(beginning), "{error}");
 
@@ -250,7 +251,7 @@ fn a_crash_fails_the_open_call_and_the_next_process_gets_only_later_questions() 
 fn call_absent_peer(server: &Server) -> Call {
     let call = Call::start(server, TWO, "are you there?");
     let error = server.asker().ask(TWO, "impatient", Duration::from_millis(20)).unwrap_err();
-    assert!(matches!(error, NoAnswer::TimedOut { pid: TWO, may_have_run: false, .. }), "{error}");
+    assert_matches!(error, NoAnswer::TimedOut { pid: TWO, may_have_run: false, .. });
     let beginning = "there was no answer from peer 2 in time; peer 2 at ";
     assert!(error.to_string().starts_with(beginning), "{error}");
     call
@@ -263,7 +264,7 @@ fn a_call_stops_waiting_for_an_absent_peer_that_is_removed() {
     let call = call_absent_peer(&server);
     server.reconfigure(&cluster.only(&[ONE])).unwrap();
     let error = call.result().unwrap_err();
-    assert!(matches!(error, NoAnswer::NoSuchPeer { pid: TWO, .. }), "{error}");
+    assert_matches!(error, NoAnswer::NoSuchPeer { pid: TWO, .. });
 }
 
 #[test]
@@ -272,7 +273,7 @@ fn a_call_stops_waiting_for_an_absent_peer_at_a_shutdown() {
     let call = call_absent_peer(&server);
     shut_down(server);
     let error = call.result().unwrap_err();
-    assert!(matches!(error, NoAnswer::Ended { may_have_run: false, .. }), "{error}");
+    assert_matches!(error, NoAnswer::Ended { may_have_run: false, .. });
 }
 
 #[test]
@@ -296,7 +297,7 @@ fn an_answer_that_either_server_finds_too_large_is_refused() {
         let asking = thread::spawn(move || asker.ask(TWO, "all rows", BOUND));
         let question = receive(&two);
         let refused = server_two.asker().answer(&question, vec![0; 1_001]);
-        assert!(matches!(refused, Err(AnswerError::TooLarge { limit: 1_000, .. })), "{refused:?}");
+        assert_matches!(refused, Err(AnswerError::TooLarge { limit: 1_000, .. }));
         server_two.asker().answer(&question, "too many rows").unwrap();
         assert_eq!(asking.join().unwrap().unwrap().msg, "too many rows");
     }
@@ -317,9 +318,9 @@ fn typed_questions_get_typed_answers() {
     });
     assert_eq!(asker.ask_json::<u32>(TWO, &[1, 2, 3], BOUND).unwrap(), 6);
     let wrong_type = asker.ask_json::<u32>(TWO, &[4], BOUND);
-    assert!(matches!(wrong_type, Err(AskError::Decode(_))), "{wrong_type:?}");
+    assert_matches!(wrong_type, Err(AskError::Decode(_)));
     let nobody = asker.ask_json::<u32>(THREE, &[5], BOUND);
-    assert!(matches!(nobody, Err(AskError::NoAnswer(NoAnswer::NoSuchPeer { .. }))), "{nobody:?}");
+    assert_matches!(nobody, Err(AskError::NoAnswer(NoAnswer::NoSuchPeer { .. })));
     serving.join().unwrap();
 }
 

@@ -1,5 +1,6 @@
 //! Changing the list of servers while they run.
 
+use std::assert_matches;
 use std::thread;
 
 use harness::BOUND;
@@ -114,7 +115,7 @@ fn a_question_to_a_removed_server_fails() {
     let question = thread::spawn(move || asker.ask(TWO, "who leads?", BOUND));
     assert!(receive(&two).is_question());
     server_one.reconfigure(&cluster.only(&[ONE])).unwrap();
-    assert!(matches!(question.join().unwrap(), Err(NoAnswer::PeerGone { .. })));
+    assert_matches!(question.join().unwrap(), Err(NoAnswer::PeerGone { .. }));
 }
 
 #[test]
@@ -124,9 +125,9 @@ fn an_invalid_change_is_rejected_and_changes_nothing() {
     let (_one, server) = cluster.start(ONE);
     let refused = |config: &Config| server.reconfigure(config).unwrap_err();
     let unlisted = refused(&cluster.only(&[TWO]));
-    assert!(matches!(unlisted, ReconfigureError::NotListed { pid: ONE, .. }), "{unlisted}");
+    assert_matches!(unlisted, ReconfigureError::NotListed { pid: ONE, .. });
     let moved = refused(&cluster.moved(ONE, "127.0.0.1:9"));
-    assert!(matches!(moved, ReconfigureError::OtherUrl { pid: ONE, .. }), "{moved}");
+    assert_matches!(moved, ReconfigureError::OtherUrl { pid: ONE, .. });
     assert!(moved.to_string().contains("stop it first"), "{moved}");
     let renamed = Config::builder().cluster("orders").server(ONE, cluster.url(ONE));
     let renamed = refused(&renamed.build().unwrap());

@@ -1,5 +1,6 @@
 //! Keys as strings, in files and in the configuration.
 
+use std::assert_matches;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
@@ -49,12 +50,12 @@ fn invalid_keys_are_rejected_with_the_position() {
         wrong
     };
     let refusal = |text: &str| text.parse::<PublicKey>().unwrap_err();
-    assert!(matches!(refusal(""), KeyError::WrongLength { found: 0, .. }));
-    assert!(matches!(refusal(&key[1..]), KeyError::WrongLength { found: 63, .. }));
-    assert!(matches!(refusal(&format!("{key}\n")), KeyError::WrongLength { found: 65, .. }));
-    assert!(matches!(refusal(&with(0, "+")), KeyError::NotHex { position: 1, .. }));
-    assert!(matches!(refusal(&with(7, "g")), KeyError::NotHex { position: 8, .. }));
-    assert!(matches!(refusal(&with(63, "é")), KeyError::NotHex { position: 64, .. }));
+    assert_matches!(refusal(""), KeyError::WrongLength { found: 0, .. });
+    assert_matches!(refusal(&key[1..]), KeyError::WrongLength { found: 63, .. });
+    assert_matches!(refusal(&format!("{key}\n")), KeyError::WrongLength { found: 65, .. });
+    assert_matches!(refusal(&with(0, "+")), KeyError::NotHex { position: 1, .. });
+    assert_matches!(refusal(&with(7, "g")), KeyError::NotHex { position: 8, .. });
+    assert_matches!(refusal(&with(63, "é")), KeyError::NotHex { position: 64, .. });
 }
 
 #[test]
@@ -67,10 +68,10 @@ fn a_saved_key_is_private_and_never_overwritten() {
     assert_eq!(SecretKey::load(&path).unwrap().public_key(), key.public_key());
 
     let error = SecretKey::generate().unwrap().save(&path).unwrap_err();
-    assert!(matches!(error, KeyFileError::Exists { .. }), "{error}");
+    assert_matches!(error, KeyFileError::Exists { .. });
     assert_eq!(SecretKey::load(&path).unwrap().public_key(), key.public_key());
     let error = key.save(folder.path().join("no/such/folder")).unwrap_err();
-    assert!(matches!(error, KeyFileError::Write { .. }), "{error}");
+    assert_matches!(error, KeyFileError::Write { .. });
 }
 
 #[test]
@@ -81,7 +82,7 @@ fn a_key_file_that_others_can_access_is_rejected() {
     for mode in [0o644, 0o640, 0o604, 0o660, 0o602] {
         fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
         let error = SecretKey::load(&path).unwrap_err();
-        assert!(matches!(error, KeyFileError::TooOpen { .. }), "{error}");
+        assert_matches!(error, KeyFileError::TooOpen { .. });
         for words in [path.to_str().unwrap(), "chmod 600", &format!("{mode:03o}")] {
             assert!(error.to_string().contains(words), "{words:?} is not in: {error}");
         }
@@ -136,13 +137,13 @@ fn a_key_file_holds_an_ed25519_key_in_pem() {
     let x25519 = secret.replace("K2Vw", "K2Vu");
     for text in ["", public, &secret[..80], &x25519] {
         let error = load(text.as_bytes()).unwrap_err();
-        assert!(matches!(error, KeyFileError::NotAKey { .. }), "{error}");
+        assert_matches!(error, KeyFileError::NotAKey { .. });
         assert!(!format!("{error:?}").contains(SECRET_PART), "{error}");
     }
     assert!(load(b"\n").unwrap_err().to_string().contains("it is empty"));
     let utf_16: Vec<u8> = secret.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let error = load(&[b"\xff\xfe", &utf_16[..]].concat()).unwrap_err();
-    assert!(matches!(error, KeyFileError::Read { .. }), "{error}");
+    assert_matches!(error, KeyFileError::Read { .. });
     assert!(format!("{error:?}").contains("UTF-8"), "{error:?}");
 
     let folder = tempfile::tempdir().unwrap();
@@ -186,5 +187,5 @@ fn a_server_starts_with_the_secret_of_either_listed_key() {
         start(own).unwrap();
     }
     let error = start(other).unwrap_err();
-    assert!(matches!(error, StartError::WrongSecretKey { owner: None, .. }), "{error}");
+    assert_matches!(error, StartError::WrongSecretKey { owner: None, .. });
 }

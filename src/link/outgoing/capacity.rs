@@ -116,6 +116,8 @@ impl Capacity {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::Availability::{Awaited, Closed, Receiving, Removed, Unreachable};
     use super::*;
 
@@ -145,7 +147,7 @@ mod tests {
     fn an_envelope_with_or_return_never_waits() {
         for availability in [Receiving, Awaited, Unreachable, Closed, Removed] {
             let verdict = without_space(availability, OnOutage::Wait).verdict(Delivery::OR_RETURN);
-            assert!(matches!(verdict, Verdict::Return(_)), "{availability:?}");
+            assert_matches!(verdict, Verdict::Return(_), "{availability:?}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! Tests when a flush returns. Each process checks for itself that the result is true.
 
+use std::assert_matches;
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
@@ -301,7 +302,7 @@ fn the_removal_of_the_peer_releases_a_flush_and_fails_those_after_its_return() {
         for _ in 0..2 {
             flush(world, TWO, Duration::MAX);
             let error = result_within(world, DELAY).unwrap_err();
-            assert!(matches!(error, FlushError::Lost { .. }), "{error}");
+            assert_matches!(error, FlushError::Lost { .. });
         }
     });
 }

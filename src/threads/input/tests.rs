@@ -3,6 +3,8 @@
 mod bench;
 mod ending;
 
+use std::assert_matches;
+
 use bytes::Bytes;
 
 use super::*;
@@ -235,7 +237,7 @@ fn stats_follow_the_inbox_after_all_peers_are_down() {
     for second in 0..=6 {
         bench.waits(second * 1_000);
     }
-    assert!(matches!(bench.events.try_iter().last(), Some(Event::Down { .. })));
+    assert_matches!(bench.events.try_iter().last(), Some(Event::Down { .. }));
     assert_eq!(bench.waits(7_000).timeout, Some(HEARTBEAT));
     bench.inbox.recv().unwrap();
     assert_eq!(bench.waits(8_000).timeout, None);
@@ -305,7 +307,7 @@ fn a_peer_does_not_time_out_before_all_received_frames_are_read() {
         assert!(!bench.is_full(5_000 + second * 900));
     }
     let events: Vec<_> = bench.events.try_iter().collect();
-    assert!(matches!(events[..], [Event::Down { .. }]), "{events:?}");
+    assert_matches!(events[..], [Event::Down { .. }], "{events:?}");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The table of calls by itself. Each test plays the input and output threads.
 
+use std::assert_matches;
+
 use crossbeam_channel::{Receiver, bounded, unbounded};
 
 use super::peer::MAX_UNDER_WAY;
@@ -255,7 +257,7 @@ fn only_a_call_that_times_out_first_wakes_the_output_thread() {
     let bench = Bench::new();
     let set = bench.table().open_set();
     let (_, first) = bench.start(Some(set), &[OTHER], "first".into());
-    assert!(matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls)));
+    assert_matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls));
     assert_eq!(bench.table().handle_timeout(at(0)), at(0) + TIMEOUT);
 
     bench.clock.set(at(1));
@@ -321,7 +323,7 @@ fn many_calls_fail_and_time_out_in_portions() {
     bench.requests.try_iter().count();
     bench.table().remove(OTHER);
     assert_eq!(count(), PORTION * 2);
-    assert!(matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls)));
+    assert_matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls));
     assert_eq!(bench.table().handle_timeout(at(1)), at(1));
     assert_eq!(bench.table().handle_timeout(at(2)), Time::NEVER);
     assert_eq!(count(), 0);

@@ -3,6 +3,7 @@
 //! The simulation checks the times. Here, a linger time of a day shows that a server does not wait
 //! at all.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use raft_cluster::{Envelope, Event, Loss};
@@ -23,7 +24,7 @@ fn shutdown_reports_messages_to_a_peer_that_never_started() {
     assert!(one.outbox.send(Envelope::broadcast("too late")).is_err());
     let [peer] = &report.peers[..] else { panic!("{report:?}") };
     assert!(peer.undelivered().map(|envelope| envelope.msg_id).eq(0..100));
-    assert!(matches!(report.losses[..], [Loss::Unacknowledged { peer: TWO, count: 100, .. }]));
+    assert_matches!(report.losses[..], [Loss::Unacknowledged { peer: TWO, count: 100, .. }]);
 }
 
 #[test]

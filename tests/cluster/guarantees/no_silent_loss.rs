@@ -1,5 +1,6 @@
 //! **No silent loss.** Undeliverable messages return to the sender.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use raft_cluster::{Bytes, Envelope, Event, Recipient, ReturnReason};
@@ -16,10 +17,7 @@ fn undeliverable_messages_are_returned() {
         cluster.start_all_with(|builder| builder.max_message(1_000));
     one.outbox.send(Envelope::to(TWO, vec![0; 1_001]).with_id(1)).unwrap();
     let returned = await_returned(&server_one);
-    assert!(
-        matches!(returned, (TWO, 1, ReturnReason::TooLarge { limit: 1_000, .. })),
-        "{returned:?}"
-    );
+    assert_matches!(returned, (TWO, 1, ReturnReason::TooLarge { limit: 1_000, .. }));
     one.outbox.send(Envelope::to(THREE, "are you there?").with_id(2)).unwrap();
     assert_eq!(await_returned(&server_one), (THREE, 2, ReturnReason::NoSuchPeer));
     one.outbox.send(Envelope::to(TWO, vec![0; 1_000]).with_id(3)).unwrap();

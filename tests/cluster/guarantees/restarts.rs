@@ -2,6 +2,7 @@
 
 mod rolling;
 
+use std::assert_matches;
 use std::thread;
 
 use raft_cluster::{Envelope, Event, ReturnReason};
@@ -133,7 +134,7 @@ fn messages_beyond_the_window_return_and_the_next_process_learns_how_many() {
         assert_eq!(receive(&two).msg_id, id);
     }
     let missed = await_event(&server_two, |event| matches!(event, Event::Missed { .. }));
-    assert!(matches!(missed, Event::Missed { peer: ONE, count: 96, .. }), "{missed}");
+    assert_matches!(missed, Event::Missed { peer: ONE, count: 96, .. });
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Calls to a peer that reads nothing, so that the outbox for its questions is full.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use harness::{BOUND, within_bound};
@@ -38,7 +39,7 @@ fn a_call_times_out_at_a_full_outbox() {
     let asker = server_one.asker();
     let timeout = Duration::from_millis(10);
     let result = within_bound("the call times out", move || asker.ask(TWO, "pay 5", timeout));
-    assert!(matches!(result, Err(NoAnswer::TimedOut { may_have_run: false, .. })), "{result:?}");
+    assert_matches!(result, Err(NoAnswer::TimedOut { may_have_run: false, .. }));
 }
 
 #[test]
@@ -107,6 +108,6 @@ fn blocked_calls_fail_at_a_shutdown_and_are_no_loss() {
     let calls = fill_outbox(&server_one);
     assert_eq!(shut_down(server_one).losses, []);
     for result in calls.map(Call::result) {
-        assert!(matches!(result, Err(NoAnswer::Ended { .. })), "{result:?}");
+        assert_matches!(result, Err(NoAnswer::Ended { .. }));
     }
 }

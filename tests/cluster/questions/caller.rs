@@ -1,5 +1,6 @@
 //! Calls that do not block.
 
+use std::assert_matches;
 use std::thread;
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ fn a_call_to_a_peer_that_never_starts_times_out_with_a_diagnosis() {
         default(BOUND) => panic!("no call times out"),
     };
     assert_eq!(key, "hasty");
-    assert!(matches!(result, Err(NoAnswer::TimedOut { diagnosis: Some(_), .. })), "{result:?}");
+    assert_matches!(result, Err(NoAnswer::TimedOut { diagnosis: Some(_), .. }));
 }
 
 #[test]
@@ -60,10 +61,10 @@ fn a_call_that_cannot_begin_gets_its_result_too() {
         caller.start((), peers, "get", DAY);
         results.try_recv().unwrap().1.unwrap_err()
     };
-    assert!(matches!(error_of(&[ONE]), NoAnswer::AskedSelf { .. }));
-    assert!(matches!(error_of(&[Pid::new(9)]), NoAnswer::NoSuchPeer { .. }));
+    assert_matches!(error_of(&[ONE]), NoAnswer::AskedSelf { .. });
+    assert_matches!(error_of(&[Pid::new(9)]), NoAnswer::NoSuchPeer { .. });
     shut_down(server_one);
-    assert!(matches!(error_of(&[TWO]), NoAnswer::Ended { may_have_run: false, .. }));
+    assert_matches!(error_of(&[TWO]), NoAnswer::Ended { may_have_run: false, .. });
 }
 
 #[test]

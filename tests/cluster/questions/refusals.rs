@@ -1,5 +1,7 @@
 //! A server says no to a question.
 
+use std::assert_matches;
+
 use harness::BOUND;
 use raft_cluster::{AnswerError, Envelope, NoAnswer, PeerState};
 
@@ -16,9 +18,7 @@ fn a_refusal_fails_the_call_with_the_start_of_its_reason() {
             server_two.asker().refuse(&receive(&two), reason).unwrap();
             let error = call.result().unwrap_err();
             assert!(error.may_have_run());
-            assert!(
-                matches!(error, NoAnswer::Refused { pid: TWO, reason, .. } if reason == expected)
-            );
+            assert_matches!(error, NoAnswer::Refused { pid: TWO, reason, .. } if reason == expected);
         }
     }
 }
@@ -71,6 +71,6 @@ fn only_a_question_can_be_refused_or_declined() {
     one.outbox.send(Envelope::to(TWO, "news")).unwrap();
     let news = receive(&two);
     assert_eq!(news.from, ONE);
-    assert!(matches!(server_two.asker().refuse(&news, "no"), Err(AnswerError::NotAQuestion)));
-    assert!(matches!(server_two.asker().decline(&news), Err(AnswerError::NotAQuestion)));
+    assert_matches!(server_two.asker().refuse(&news, "no"), Err(AnswerError::NotAQuestion));
+    assert_matches!(server_two.asker().decline(&news), Err(AnswerError::NotAQuestion));
 }

@@ -4,6 +4,7 @@
 //! the next. All of them call each other. A service has one worker, which sometimes asks the next
 //! service before it answers.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crossbeam_channel::TrySendError;
@@ -101,7 +102,7 @@ impl Process {
         let envelope = self.read_one(world.audit)?;
         if !envelope.is_question() {
             let refused = self.app.asking.asker.as_ref()?.answer(&envelope, "echo");
-            assert!(matches!(refused, Err(AnswerError::NotAQuestion)), "{refused:?}");
+            assert_matches!(refused, Err(AnswerError::NotAQuestion));
             return Some(Task::Forward(QuestionId::of(&envelope).number));
         }
         let nested = match self.next_service() {
