@@ -12,6 +12,8 @@ need_node() {
         exit 1
     fi
     micromamba create --yes --quiet --prefix "$tools" --channel conda-forge nodejs=26
+    # Bash would otherwise remember where it found the old one.
+    hash -r
 }
 
 # Installs Ansible and its linter into the target folder if they are missing.
