@@ -32,8 +32,9 @@ impl Stop {
     /// **Call this once, in `main`, because it affects the whole process for good:**
     ///
     /// - These signals no longer end the process, even after the service has stopped.
-    /// - Ctrl-C after an earlier signal exits at once, with 130, and loses the inbox as a crash
-    ///   does. A second SIGTERM is ignored, because the command `timeout` sends two.
+    /// - Ctrl-C exits at once, with 130, if it comes at least a second after the first signal. That
+    ///   loses the inbox as a crash does. Other signals after the first are ignored, because wrappers
+    ///   such as `timeout` and `npm start` repeat them.
     /// - A service with this stop exits the process if your code outlasts the
     ///   [deadline](crate::Service::stop_timeout) of its stop.
     ///
@@ -46,22 +47,29 @@ impl Stop {
     #[cfg(feature = "signals")]
     #[doc(alias = "SIGTERM", alias = "SIGINT", alias = "ctrl_c")]
     pub fn on_signals() -> std::io::Result<Self> {
+        use std::thread;
+        use std::time::Duration;
+
         use signal_hook::consts::{SIGINT, SIGTERM};
         use signal_hook::flag;
         use signal_hook::iterator::Signals;
 
         let mut signals = Signals::new([SIGINT, SIGTERM])?;
         let signalled = Arc::new(AtomicBool::new(false));
-        // These actions run in order, so the first Ctrl-C checks the flag before it sets it.
-        flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&signalled))?;
+        let may_quit = Arc::new(AtomicBool::new(false));
         flag::register(SIGINT, Arc::clone(&signalled))?;
         flag::register(SIGTERM, Arc::clone(&signalled))?;
+        flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&may_quit))?;
 
-        let stop = Self { requested: Arc::default(), signalled: Some(signalled) };
+        let stop = Self { requested: Arc::default(), signalled: Some(Arc::clone(&signalled)) };
         let requester = stop.clone();
         crate::spawn::spawn("service-signals", move || {
             signals.forever().next();
+            // The signal handler wakes this thread before it sets the flag.
+            signalled.store(true, Ordering::SeqCst);
             requester.request();
+            thread::sleep(Duration::from_secs(1));
+            may_quit.store(true, Ordering::SeqCst);
         })?;
         Ok(stop)
     }

@@ -230,6 +230,7 @@ pub fn quits_at_a_second_ctrl_c(program: Program) {
     let peer = Peer::start_stuck(&site);
     let (mut running, _output) = start_with_blocked_output(program, &site);
     signal_twice(program, &mut running, &peer, Signal::INT);
+    running.process.interrupt_until_exit();
     running.assert_exits_with(130);
 }
 

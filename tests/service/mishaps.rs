@@ -2,7 +2,7 @@
 //! status whether anything was lost.
 
 use std::sync::Mutex;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{env, io, thread};
 
 use harness::{BOUND, Finished, Process, Signal, Site, wait_until};
@@ -478,10 +478,12 @@ fn a_second_sigterm_loses_nothing() {
 }
 
 #[test]
-fn a_second_ctrl_c_quits_at_once() {
+fn a_further_ctrl_c_quits_at_once_but_not_within_a_second_of_the_first() {
     let mut stage = Stage::new(&[]);
     let _calls = stage.queue_behind("never handled");
-    stage.begin_stop(Signal::INT);
-    stage.service.signal(Signal::INT);
+    let began = Instant::now();
+    stage.service.interrupt_until_exit();
+    assert!(began.elapsed() >= Duration::from_secs(1));
+    stage.service.stderr.until("stopping; press Ctrl-C");
     stage.assert_exits_with(130);
 }

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use harness::{BOUND, Finished, Process, Signal, Site};
 use raft_cluster::{Pid, Server};
@@ -45,12 +46,12 @@ fn a_leaving_server_still_shows_events_and_ignores_sighup_and_a_second_sigterm()
 }
 
 #[test]
-fn a_second_interrupt_ends_at_once() {
+fn a_further_interrupt_ends_at_once_but_not_within_a_second_of_the_first() {
     let site = Site::of(&[1, 2]);
     let mut server = site.server(1, &["--linger=3600"]);
-    server.signal(Signal::INT);
-    server.stderr.until("interrupt again");
-    server.signal(Signal::INT);
+    let began = Instant::now();
+    server.interrupt_until_exit();
+    assert!(began.elapsed() >= Duration::from_secs(1));
     assert_eq!(server.finish().code, Some(130));
 }
 
