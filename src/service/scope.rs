@@ -57,7 +57,8 @@ impl<'scope> Scope<'scope, '_> {
     }
 
     /// Calls `handler` on this thread for each message in order. Returns when the service stops,
-    /// after the rest of the inbox.
+    /// after the rest of the inbox. Skips the questions that are no longer
+    /// [awaited](Asker::is_awaited).
     ///
     /// - **An error for a question** [refuses](Asker::refuse) it, and the service goes on. The
     ///   caller gets the text of the error, so keep secrets out of it.

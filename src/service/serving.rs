@@ -47,7 +47,8 @@ impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
     }
 
     fn handle_question(&mut self, question: &Envelope) {
-        if self.shared.inbox.declines_questions() {
+        // Declining a question that nobody awaits sends nothing, but shows in the statistics.
+        if self.shared.inbox.declines_questions() || !self.shared.asker.is_awaited(question) {
             return self.shared.inbox.decline(question);
         }
         match panic::catch_unwind(AssertUnwindSafe(|| (self.handler)(question.clone()))) {

@@ -170,6 +170,26 @@ fn a_panic_refuses_its_question_and_stops_the_service() {
 }
 
 #[test]
+fn a_question_that_nobody_awaits_does_not_run() {
+    let mut stage = Stage::new();
+    let running = Running::start(stage.service(), |service| {
+        wait_until(|| service.inbox.len() == 1);
+        service.outbox.send(Envelope::to(CLIENT, "the question waits"))?;
+        wait_until(|| service.inbox.len() == 2);
+        divide(service)
+    });
+    let (caller, _results) = stage.client.asker().calls();
+    caller.start((), &[SERVICE], "[13, 1]", DAY);
+    stage.mailbox.inbox.recv_timeout(BOUND).unwrap();
+
+    stage.client.shutdown().unwrap();
+    let builder = Server::builder(&stage.config, CLIENT).network(&stage.network).peer_timeout(DAY);
+    (stage.mailbox, stage.client) = builder.start().unwrap();
+    assert_eq!(stage.ask("[6, 3]").unwrap().msg, "2");
+    stage.stop(running).unwrap();
+}
+
+#[test]
 fn the_stop_takes_its_steps_in_order() {
     let stage = Stage::new();
     let (step, steps) = unbounded();
