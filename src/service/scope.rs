@@ -58,7 +58,7 @@ impl<'scope> Scope<'scope, '_> {
 
     /// Calls `handler` on this thread for each message in order. Returns when the service stops,
     /// after the rest of the inbox. Skips the questions that are no longer
-    /// [awaited](Asker::is_awaited).
+    /// [awaited](Asker::is_awaited), and declines those that have not begun by the drain.
     ///
     /// - **An error for a question** [refuses](Asker::refuse) it, and the service goes on. The
     ///   caller gets the text of the error, so keep secrets out of it.

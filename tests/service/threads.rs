@@ -223,6 +223,37 @@ fn the_stop_takes_its_steps_in_order() {
 }
 
 #[test]
+fn the_drain_declines_the_waiting_questions_while_the_running_one_goes_on() {
+    let mut stage = Stage::new();
+    let (release, gate) = bounded(0);
+    let running = Running::start(stage.service(), move |service| {
+        service.serve(|question| {
+            wait_until(|| service.inbox.len() == 3);
+            service.outbox.send(Envelope::to(CLIENT, "the others wait"))?;
+            wait_until(|| service.inbox.is_empty());
+            gate.recv()?;
+            Ok(service.asker.answer(&question, "first")?)
+        });
+        Ok(())
+    });
+    let (caller, results) = stage.client.asker().calls();
+    for question in ["", "[1, 1]", "[2, 1]", "[3, 1]"] {
+        caller.start((), &[SERVICE], question, DAY);
+    }
+    stage.mailbox.inbox.recv_timeout(BOUND).unwrap();
+    stage.stop.request();
+    release.send(()).unwrap();
+    running.result().unwrap();
+
+    stage.stop = Stop::new();
+    let successor = Running::start(stage.service(), divide);
+    for answer in ["first", "1", "2", "3"] {
+        assert_eq!(results.recv_timeout(BOUND).unwrap().1.unwrap().msg, answer);
+    }
+    stage.stop(successor).unwrap();
+}
+
+#[test]
 fn a_stuck_before_drain_does_not_prevent_the_drain_and_is_named() {
     let stage = Stage::new();
     let (release, gate) = bounded(0);
