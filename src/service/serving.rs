@@ -39,10 +39,13 @@ impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
             return self.handle_question(&envelope);
         }
         let from = envelope.from;
-        match panic::catch_unwind(AssertUnwindSafe(|| (self.handler)(envelope))) {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => self.shared.fail(Failure::error(self.describe(from), error)),
-            Err(payload) => self.handle_panic(from, &*payload),
+        let handle = || {
+            if let Err(error) = (self.handler)(envelope) {
+                self.shared.fail(Failure::error(self.describe(from), error));
+            }
+        };
+        if let Err(payload) = panic::catch_unwind(AssertUnwindSafe(handle)) {
+            self.handle_panic(from, &*payload);
         }
     }
 
@@ -51,13 +54,14 @@ impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
         if self.shared.inbox.declines_questions() || !self.shared.asker.is_awaited(question) {
             return self.shared.inbox.decline(question);
         }
-        match panic::catch_unwind(AssertUnwindSafe(|| (self.handler)(question.clone()))) {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => self.refuse(question, &with_causes(&*error)),
-            Err(payload) => {
-                self.handle_panic(question.from, &*payload);
-                self.refuse(question, "the handler has panicked");
+        let handle = || {
+            if let Err(error) = (self.handler)(question.clone()) {
+                self.refuse(question, &with_causes(&*error));
             }
+        };
+        if let Err(payload) = panic::catch_unwind(AssertUnwindSafe(handle)) {
+            self.handle_panic(question.from, &*payload);
+            self.refuse(question, "the handler has panicked");
         }
     }
 

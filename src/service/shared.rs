@@ -1,5 +1,6 @@
 //! What the threads of a service share: its server, and how its run has gone so far.
 
+use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Mutex, PoisonError};
 
@@ -60,19 +61,18 @@ impl Shared {
         }
     }
 
-    /// Calls the application's code. Its error or panic stops the service.
-    pub(super) fn attempt(&self, task: Task, work: impl FnOnce() -> Result<(), BoxError>) {
-        match panic::catch_unwind(AssertUnwindSafe(work)) {
-            Ok(result) => self.check(task, result),
-            Err(payload) => self.fail(Failure::panic(task, &*payload)),
-        }
-    }
-
-    /// Stops the service if the result is an error.
-    pub(super) fn check(&self, task: Task, result: Result<(), BoxError>) {
-        if let Err(error) = result {
-            self.fail(Failure::error(task, error));
-        }
+    /// Calls the application's code. Its error or panic stops the service. Returns the payload of a
+    /// panic.
+    pub(super) fn attempt(
+        &self,
+        task: Task,
+        work: impl FnOnce() -> Result<(), BoxError>,
+    ) -> Option<Box<dyn Any + Send>> {
+        // The `Display` of the error is the application's code too.
+        let work = || work().unwrap_or_else(|error| self.fail(Failure::error(task, error)));
+        let payload = panic::catch_unwind(AssertUnwindSafe(work)).err()?;
+        self.fail(Failure::panic(task, &*payload));
+        Some(payload)
     }
 
     /// Stops the service, and makes `run` fail.

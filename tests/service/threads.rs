@@ -1,9 +1,10 @@
 //! Services on threads of the test, over the network of the feature `testing`.
 
-use std::io;
+use std::error::Error;
 use std::sync::{Arc, Barrier, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+use std::{fmt, io};
 
 use harness::{BOUND, wait_until, within_bound};
 use raft_cluster::crossbeam_channel::{bounded, unbounded};
@@ -338,6 +339,36 @@ fn a_panic_of_the_closure_is_resumed_after_the_stop() {
     assert_eq!(payload.downcast_ref(), Some(&"on purpose"));
     assert_eq!(stage.mailbox.inbox.try_recv().unwrap().msg, "last words");
     stage.assert_has_stopped();
+}
+
+#[test]
+fn an_error_whose_display_panics_counts_as_a_panic() {
+    #[derive(Debug)]
+    struct Unprintable;
+
+    impl fmt::Display for Unprintable {
+        fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
+            panic!("on purpose")
+        }
+    }
+
+    impl Error for Unprintable {}
+
+    let stage = Stage::new();
+    let running = Running::start(stage.service(), |_| Err(Unprintable.into()));
+    within_bound("the service ends", || running.0.join().unwrap_err());
+
+    let stage = Stage::new();
+    let running = Running::start(stage.service(), |service| {
+        wait_until(|| service.inbox.len() == 2);
+        service.serve(|_| Err(Unprintable.into()));
+        Ok(())
+    });
+    stage.deliver(["work"]);
+    let (caller, _results) = stage.client.asker().calls();
+    caller.start((), &[SERVICE], "", BOUND);
+    let error = running.result().unwrap_err().to_string();
+    assert!(error.starts_with("the handler") && error.ends_with("panicked: on purpose"), "{error}");
 }
 
 #[test]
