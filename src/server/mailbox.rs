@@ -78,8 +78,7 @@ use crate::message::Envelope;
 ///
 /// A peer seems stuck if it is up, but has acknowledged nothing for 10 s while an outbox, `flush`
 /// or `finish` waits for it. It may just be slow or draining, or it may be in such a deadlock. The
-/// server warns of it only once, and not if you have read that peer's
-/// [`Event::Stalled`](crate::Event::Stalled), or after your own drain, `shutdown` or drop.
+/// server warns of it only once, and not after your own drain, `shutdown` or drop.
 ///
 /// # One thread for everything
 ///

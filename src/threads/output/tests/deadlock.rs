@@ -15,11 +15,11 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        Self::with(vec![PEER], Limits::TEST.heartbeat)
+        Self::with(vec![PEER])
     }
 
-    fn with(peers: Vec<Pid>, heartbeat: Duration) -> Self {
-        let limits = Limits { heartbeat, on_outage: OnOutage::Wait, ..Limits::TEST };
+    fn with(peers: Vec<Pid>) -> Self {
+        let limits = Limits { on_outage: OnOutage::Wait, ..Limits::TEST };
         let options =
             ServerOptions { peers, limits, outbox_capacity: 100, linger: HOUR, ..options() };
         let (server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
@@ -97,7 +97,7 @@ fn a_server_warns_once_if_a_peer_blocks_its_outbox_for_ten_seconds() {
 
 #[test]
 fn a_healthy_peer_later_in_the_list_does_not_hide_the_stuck_one() {
-    let mut bench = Bench::with(vec![PEER, Pid::new(3)], Limits::TEST.heartbeat);
+    let mut bench = Bench::with(vec![PEER, Pid::new(3)]);
     bench.block_outbox();
     let warning = bench.expect_warning_after(10);
     assert!(warning.contains("waits for peer 2,"), "{warning}");
@@ -127,12 +127,10 @@ fn a_server_that_has_dropped_its_outboxes_is_held_up_only_once_it_calls_finish()
     bench.expect_warning_after(10);
 }
 
-/// A flush causes no `Stalled`, so even an application that reads its events learns nothing else.
 #[test]
 fn a_server_warns_if_a_peer_holds_up_a_flush_for_ten_seconds() {
     for drops_outbox in [false, true] {
         let mut bench = Bench::new();
-        bench.reads_events = !drops_outbox;
         bench.assert_quiet_for(20);
         let _flush = bench.send_and_flush();
         if drops_outbox {
@@ -161,11 +159,11 @@ fn a_flush_causes_no_warning_beside_a_steady_reader_or_an_absent_peer() {
 
 #[test]
 fn a_flush_that_waits_for_a_third_peer_does_not_blame_its_own() {
-    let mut bench = Bench::with(vec![PEER, Pid::new(3)], Limits::TEST.heartbeat);
+    let mut bench = Bench::with(vec![PEER, Pid::new(3)]);
     bench.block_outbox();
     let flush = bench.server.flusher.begin(Pid::new(3), Duration::MAX);
-    bench.reads_events = true;
-    bench.assert_quiet_for(30);
+    let warning = bench.expect_warning_after(10);
+    assert!(warning.contains("waits for peer 2,"), "{warning}");
     assert_eq!(flush.poll(), None);
 }
 
@@ -212,29 +210,13 @@ fn a_pause_of_this_process_does_not_count() {
     assert_eq!(bench.run(2).len(), 1);
 }
 
+/// `Stalled` also comes for a peer that is merely slow or away, and a `Service` reads every event.
 #[test]
-fn an_application_that_reads_the_event_is_not_warned_however_late_the_event_comes() {
-    for heartbeat in [1_000, 10_000, 15_000].map(ms) {
-        let mut bench = Bench::with(vec![PEER], heartbeat);
-        bench.reads_events = true;
-        bench.block_outbox();
-        bench.assert_quiet_for(60);
-    }
-}
-
-#[test]
-fn a_dropped_event_causes_the_warning_even_if_all_others_are_read() {
+fn an_application_that_reads_its_events_is_warned_too() {
     let mut bench = Bench::new();
-    let peer = &mut bench.server.output.dispatcher.peers_mut()[0];
-    while bench.server.shared.counters.snapshot(bench.now).events_missed == 0 {
-        peer.note_stall(true, bench.now);
-        peer.note_stall(true, bench.now + ms(1_000));
-        peer.note_stall(false, bench.now + ms(1_000));
-    }
-    bench.block_outbox();
-    bench.assert_quiet_for(2);
     bench.reads_events = true;
-    bench.expect_warning_after(8);
+    bench.block_outbox();
+    bench.expect_warning_after(10);
 }
 
 #[test]
