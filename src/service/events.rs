@@ -53,7 +53,7 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
     fn handle(&mut self, event: Event) {
         let scope = self.scope;
         let is_loss = !scope.shared.allows_returned
-            && matches!(&event, Event::Returned { envelope, .. } if envelope.delivery.is_ordinary());
+            && matches!(&event, Event::Returned { envelope, .. } if envelope.is_ordinary());
         if is_loss {
             self.warn_of_loss(&event);
         }

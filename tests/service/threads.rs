@@ -481,6 +481,25 @@ fn a_returned_message_fails_the_run_unless_a_handler_is_declared_to_take_it() {
 }
 
 #[test]
+fn a_handler_of_events_can_tell_a_returned_order_from_a_heartbeat() {
+    let stage = Stage::new();
+    let (keep, kept) = unbounded();
+    let service = stage.service().allow_returned().on_event(move |_, event| {
+        if let Event::Returned { envelope, .. } = event {
+            keep.send(envelope.is_ordinary())?;
+        }
+        Ok(())
+    });
+    let running = Running::start(service, |service| {
+        service.outbox.send(Envelope::to(THREE, "order"))?;
+        service.outbox.send(Envelope::to(THREE, "heartbeat").or_return())?;
+        ignore_messages(service)
+    });
+    assert_eq!([(); 2].map(|()| kept.recv_timeout(BOUND).unwrap()), [true, false]);
+    stage.stop(running).unwrap();
+}
+
+#[test]
 fn an_error_in_the_handler_of_events_stops_the_service() {
     let stage = Stage::new();
     let service = stage.service().on_event(|_, event| Err(event.to_string().into()));
