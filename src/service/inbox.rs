@@ -1,12 +1,12 @@
 //! The inbox as `serve` reads it. A stop can take out the questions, even while a handler is stuck.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::TryRecvError;
 
-use crate::{Asker, Envelope, Receiver, wait};
+use crate::{Asker, Envelope, Loss, Receiver, wait};
 
 pub(super) struct Inbox {
     channel: Receiver<Envelope>,
@@ -15,8 +15,8 @@ pub(super) struct Inbox {
     /// Whoever reads the channel holds this lock, so a sweep cannot reorder the messages.
     kept: Mutex<VecDeque<Envelope>>,
     declines_questions: AtomicBool,
-    /// How many messages were [abandoned](Self::abandon).
-    unread: AtomicUsize,
+    /// How many ordinary messages were [abandoned](Self::abandon).
+    unread: AtomicU64,
 }
 
 impl Inbox {
@@ -26,7 +26,7 @@ impl Inbox {
             asker,
             kept: Mutex::default(),
             declines_questions: AtomicBool::new(false),
-            unread: AtomicUsize::new(0),
+            unread: AtomicU64::new(0),
         }
     }
 
@@ -68,21 +68,17 @@ impl Inbox {
         }
     }
 
-    /// Works like [`sweep`](Self::sweep), but counts the other messages as unread, and drops them.
+    /// Works like [`sweep`](Self::sweep), but drops the other messages, and counts the ordinary ones.
     pub(super) fn abandon(&self) {
         self.sweep();
-        let mut kept = self.kept();
-        self.unread.fetch_add(kept.len(), Ordering::Relaxed);
-        kept.clear();
+        let count = self.kept().drain(..).filter(Envelope::is_ordinary).count();
+        self.unread.fetch_add(count as u64, Ordering::Relaxed);
     }
 
-    /// Says how many messages were abandoned, if any.
-    pub(super) fn describe_loss(&self) -> Option<String> {
-        match self.unread.load(Ordering::Relaxed) {
-            0 => None,
-            1 => Some("1 message in the inbox stayed unread".to_owned()),
-            count => Some(format!("{count} messages in the inbox stayed unread")),
-        }
+    /// Returns the loss of the messages that were abandoned, if any.
+    pub(super) fn loss(&self) -> Option<Loss> {
+        let count = self.unread.load(Ordering::Relaxed);
+        (count > 0).then_some(Loss::Unread { count })
     }
 
     pub(super) fn decline(&self, question: &Envelope) {

@@ -105,8 +105,9 @@ impl Shared {
         if failures.further > 0 {
             parts.push(format!("further failures: {}", failures.further));
         }
-        parts.extend(self.inbox.describe_loss());
-        let report = match ending {
+        let unread = self.inbox.loss();
+        parts.extend(unread.map(|loss| loss.to_string()));
+        let mut report = match ending {
             Ok(report) => {
                 // The server excuses a returned message whose event was taken, even by our log.
                 let is_lost =
@@ -122,6 +123,7 @@ impl Shared {
         if parts.is_empty() {
             return Ok(());
         }
+        report.losses.extend(unread);
         Err(ServiceError { cause, report: Some(report), text: parts.join("; ") })
     }
 }

@@ -4,14 +4,14 @@ use std::error::Error;
 use std::sync::{Arc, Barrier, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use std::{fmt, io};
+use std::{assert_matches, fmt, io};
 
 use harness::{BOUND, wait_until, within_bound};
 use raft_cluster::crossbeam_channel::{bounded, unbounded};
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    BoxError, Bytes, Config, Envelope, Event, Mailbox, NoAnswer, Pid, Receiver, Scope, Sender,
-    Server, Service, ServiceError, StartError, Stop,
+    BoxError, Bytes, Config, Envelope, Event, Loss, Mailbox, NoAnswer, Pid, Receiver, Scope,
+    Sender, Server, Service, ServiceError, StartError, Stop,
 };
 use serde_json::Value;
 use tracing::Level;
@@ -306,18 +306,20 @@ fn threads_that_empty_a_channel_or_a_buffer_get_the_whole_inbox() {
 }
 
 #[test]
-fn a_closure_that_fails_declines_the_questions_and_reports_the_other_messages() {
+fn a_closure_that_fails_declines_the_questions_and_reports_the_ordinary_messages() {
     let mut stage = Stage::new();
     let running = Running::start(stage.service(), |service| {
-        wait_until(|| service.inbox.len() == 3);
+        wait_until(|| service.inbox.len() == 4);
         Err(io::Error::from(io::ErrorKind::StorageFull).into())
     });
     let (caller, results) = stage.client.asker().calls();
     caller.start((), &[SERVICE], "[6, 3]", BOUND);
     stage.deliver(["lost"; 2]);
+    stage.mailbox.outbox.send(Envelope::to(SERVICE, "heartbeat").or_return()).unwrap();
 
     let error = running.result().unwrap_err();
     assert!(error.to_string().ends_with("; 2 messages in the inbox stayed unread"), "{error}");
+    assert_matches!(error.report.unwrap().losses[..], [Loss::Unread { count: 2, .. }]);
     let cause = error.cause.unwrap().downcast::<io::Error>().unwrap();
     assert_eq!(cause.kind(), io::ErrorKind::StorageFull);
     stage.assert_has_stopped();
