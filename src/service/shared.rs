@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 
 use crate::service::error::{Failure, ServiceError};
@@ -124,6 +125,7 @@ impl Shared {
             return Ok(());
         }
         report.losses.extend(unread);
+        self.stop.has_failed.store(true, Ordering::SeqCst);
         Err(ServiceError { cause, report: Some(report), text: parts.join("; ") })
     }
 }

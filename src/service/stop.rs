@@ -14,6 +14,8 @@ use crate::service::latch::Latch;
 #[derive(Clone, Default)]
 pub struct Stop {
     pub(super) requested: Arc<Latch>,
+    /// Whether the `run` of a service with this stop has failed.
+    pub(super) has_failed: Arc<AtomicBool>,
     /// Set by the signal handler itself, which cannot open the latch. `None` if this stop leaves
     /// signals and the process alone.
     signalled: Option<Arc<AtomicBool>>,
@@ -61,7 +63,7 @@ impl Stop {
         flag::register(SIGTERM, Arc::clone(&signalled))?;
         flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&may_quit))?;
 
-        let stop = Self { requested: Arc::default(), signalled: Some(Arc::clone(&signalled)) };
+        let stop = Self { signalled: Some(Arc::clone(&signalled)), ..Self::new() };
         let requester = stop.clone();
         crate::spawn::spawn("service-signals", move || {
             signals.forever().next();

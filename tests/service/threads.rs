@@ -440,6 +440,14 @@ fn a_service_whose_stop_has_come_does_not_start() {
 }
 
 #[test]
+fn a_second_run_with_the_stop_of_a_failed_one_fails_too() {
+    let stage = Stage::new();
+    stage.service().run(|_| Err("disk full".into())).unwrap_err();
+    let error = stage.service().run(|_| Ok(())).unwrap_err();
+    assert!(error.to_string().ends_with("give it a new `Stop`"), "{error}");
+}
+
+#[test]
 fn a_failed_start_has_its_cause() {
     let service = Service::new(&Config::local(2), THREE, Stop::new());
     let error = service.run(|_| Ok(())).unwrap_err();
