@@ -32,7 +32,7 @@ impl Log {
         self.scope.within(|| warn_loudly(&format!("server {} {warning}", self.pid)));
     }
 
-    /// Logs that the stop begins.
+    /// Logs that the stop begins, or what it waits for.
     pub(super) fn stopping(&self, line: &str) {
         self.scope.within(|| {
             log!(info, "server", "the service stops", pid = self.pid.as_u32(), state = line);

@@ -420,6 +420,19 @@ fn a_handler_that_misses_the_deadline_is_named_and_the_closure_can_still_save() 
 }
 
 #[test]
+fn a_long_stop_names_the_peer_that_it_waits_for() {
+    let stage = Stage::new();
+    let (running, log) = Running::start_with_log(stage.service(), |service| {
+        // This is more than the client's inbox holds.
+        Ok((0..5_000).try_for_each(|_| service.outbox.send(Envelope::to(CLIENT, "result")))?)
+    });
+    let waiting = "stopping; waiting for peer 2 to take the last messages";
+    while log.recv_timeout(BOUND).unwrap()["state"] != waiting {}
+    assert_eq!(stage.mailbox.inbox.iter().take(5_000).count(), 5_000);
+    running.result().unwrap();
+}
+
+#[test]
 fn a_failure_ends_a_loop_that_waits_for_the_stop() {
     let stage = Stage::new();
     let stop = stage.stop.clone();
