@@ -99,9 +99,11 @@ impl<K: Send + 'static> Caller<K> {
     /// has space for their answers. Large answers to calls that have just timed out, or to this
     /// server's previous process, can still take some of that space.
     ///
-    /// The further questions of a caller wait in the order of their calls, and their timeouts run
-    /// meanwhile. A call keeps its message until it ends, and its answer until you take the result.
-    /// To limit that memory, start the next call when you take a result.
+    /// Further questions wait, and their timeouts run meanwhile. They leave for a peer in the order
+    /// of their calls, also across callers. Only [`ask`](Asker::ask) overtakes them.
+    ///
+    /// A call keeps its message until it ends, and its answer until you take the result. To limit
+    /// that memory, start the next call when you take a result.
     ///
     /// The server's output thread keeps the timeouts, so a `tracing` subscriber that blocks delays
     /// them.

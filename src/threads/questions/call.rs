@@ -1,12 +1,11 @@
 //! One call, and the rule by which it chooses a process to ask.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::deadline::{Deadline, QuestionId};
-use super::peer::Peer;
+use super::peer::{Peer, Peers};
 use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, Role};
 use crate::no_answer::NoAnswer;
@@ -29,19 +28,31 @@ pub(crate) struct CallId {
     pub(super) serial: u64,
 }
 
+/// The order in which calls go on: oldest first, but those of `ask` before those of sets, because
+/// the limit of a peer does not hold them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Turn {
+    pub(super) is_limited: bool,
+    serial: u64,
+    pub(super) call: CallId,
+}
+
+impl Turn {
+    pub(super) fn of(call: CallId) -> Self {
+        Self { is_limited: call.set.is_some(), serial: call.serial, call }
+    }
+}
+
 pub(super) struct Call {
-    /// The pids that the call may ask, in the order of preference.
-    candidates: Box<[Pid]>,
+    pub(super) route: Route,
     pub(super) msg: Bytes,
     /// When the call fails, however often it has repeated its question.
     pub(super) times_out_at: Time,
     /// The same time, as the questions carry it.
     deadline: Deadline,
     pub(super) state: State,
-    /// The peer that was chosen last.
+    /// The peer that was asked last.
     asked: Option<Pid>,
-    /// At most one process of each candidate, latest last.
-    skipped: Vec<Skipped>,
     /// `None` once the call is abandoned.
     pub(super) on_result: Option<OnResult>,
 }
@@ -60,7 +71,7 @@ pub(super) struct Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Waiting,
-    /// The call queues for this peer, but can still turn to another.
+    /// The call leads its line, and queues for this peer. It can still turn to another.
     Held(Pid),
     /// The question has been put into its outbox.
     UnderWay(Attempt),
@@ -77,7 +88,19 @@ pub(super) struct Attempt {
     pub(super) may_have_run: bool,
 }
 
+/// Whom a call may ask. Calls with equal routes choose alike, so they wait in one line.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Route {
+    /// In the order of preference.
+    candidates: Box<[Pid]>,
+    /// At most one process of each candidate, latest last.
+    skipped: Vec<Skipped>,
+    /// Gives `ask` lines of its own, so that the first call of each line is also its oldest.
+    has_set: bool,
+}
+
 /// A process that could not take the question, and is not asked again.
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct Skipped {
     peer: Pid,
     process: Incarnation,
@@ -86,69 +109,33 @@ struct Skipped {
     error: Option<NoAnswer>,
 }
 
-/// What a call does next, unless its question is under way.
-pub(super) enum Choice {
-    Ask(Pid),
-    Wait,
-    Fail(NoAnswer),
-}
-
 impl Call {
     pub(super) fn new(
-        candidates: &[Pid],
+        route: Route,
         msg: Bytes,
         timeout: Duration,
         on_result: OnResult,
         now: Time,
     ) -> Self {
         Self {
-            candidates: candidates.into(),
+            route,
             msg,
             times_out_at: now + timeout.min(FOREVER),
             deadline: Deadline::after(timeout, now),
             state: State::Waiting,
             asked: None,
-            skipped: Vec::new(),
             on_result: Some(on_result),
         }
     }
 
-    /// Chooses the first candidate whose process reads questions, and was not skipped. If there is
-    /// none, the call waits, unless each candidate has an error for it.
-    pub(super) fn choose(&self, id: CallId, own: Pid, peers: &BTreeMap<Pid, Peer>) -> Choice {
-        let mut is_worth_waiting = false;
-        let mut first_error = None;
-        for &pid in &self.candidates {
-            let Some(peer) = peers.get(&pid) else { continue };
-            let skipped = self.skipped.iter().find(|skipped| skipped.peer == pid);
-            let skipped = skipped.filter(|skipped| !peer.has_replaced(skipped.process));
-            if skipped.is_none() && peer.reader().is_some() {
-                return Choice::Ask(pid);
-            }
-            let error = skipped.and_then(|skipped| skipped.error.clone());
-            match error.or_else(|| peer.error_for(pid, id)) {
-                Some(error) => first_error = first_error.or(Some(error)),
-                None => is_worth_waiting = true,
-            }
-        }
-        if is_worth_waiting {
-            return Choice::Wait;
-        }
-        // This may be the error of a peer that has been removed since.
-        let last_error = self.skipped.iter().rev().find_map(|skipped| skipped.error.clone());
-        let error = last_error.or(first_error);
-        Choice::Fail(error.unwrap_or_else(|| NoAnswer::none_listed(own, &self.candidates)))
-    }
-
-    pub(super) fn hold(&mut self, peer: Pid) {
-        self.asked = Some(peer);
-        self.state = State::Held(peer);
-    }
-
-    pub(super) fn begin(&mut self, attempt: Attempt) {
-        self.skipped.retain(|skipped| skipped.peer != attempt.peer);
+    /// Returns the question for the attempt.
+    pub(super) fn begin(&mut self, attempt: Attempt) -> Envelope {
+        self.route.skipped.retain(|skipped| skipped.peer != attempt.peer);
         self.asked = Some(attempt.peer);
         self.state = State::UnderWay(attempt);
+        let id = QuestionId { number: attempt.number, deadline: self.deadline };
+        let message = Envelope::to(attempt.peer, self.msg.clone()).with_id(id.to_msg_id());
+        Envelope { role: Role::QUESTION, ..message.for_incarnation(attempt.process) }
     }
 
     pub(super) fn attempt(&self) -> Option<Attempt> {
@@ -158,21 +145,12 @@ impl Call {
         }
     }
 
-    /// Returns the envelope for an attempt.
-    pub(super) fn question(&self, Attempt { peer, process, number, .. }: Attempt) -> Envelope {
-        let id = QuestionId { number, deadline: self.deadline };
-        let message = Envelope::to(peer, self.msg.clone()).with_id(id.to_msg_id());
-        Envelope { role: Role::QUESTION, ..message.for_incarnation(process) }
-    }
-
-    pub(super) fn skip(&mut self, peer: Pid, process: Incarnation, error: Option<NoAnswer>) {
-        self.skipped.retain(|skipped| skipped.peer != peer);
-        self.skipped.push(Skipped { peer, process, error });
-    }
-
-    /// Returns the peer that an error names: the one that was chosen last, or else the preferred one.
-    pub(super) fn awaited_peer(&self, peers: &BTreeMap<Pid, Peer>) -> Option<Pid> {
-        self.asked.or_else(|| self.candidates.iter().copied().find(|pid| peers.contains_key(pid)))
+    /// Returns the peer that an error names: the one that has the question or is to get it, or else
+    /// the one that was asked last, or else the preferred one.
+    pub(super) fn awaited_peer(&self, peers: &Peers) -> Option<Pid> {
+        let target = self.route.target(peers).filter(|_| self.attempt().is_none());
+        let preferred = || self.route.candidates.iter().find(|pid| peers.contains_key(pid));
+        target.map(|(pid, _)| pid).or(self.asked).or_else(|| preferred().copied())
     }
 
     pub(super) fn may_have_run(&self) -> bool {
@@ -183,6 +161,40 @@ impl Call {
         if let Some(on_result) = self.on_result {
             on_result(result);
         }
+    }
+}
+
+impl Route {
+    pub(super) fn new(set: Option<SetId>, candidates: &[Pid]) -> Self {
+        Self { candidates: candidates.into(), skipped: Vec::new(), has_set: set.is_some() }
+    }
+
+    /// Returns the first candidate whose process reads questions, and was not skipped.
+    pub(super) fn target<'a>(&self, peers: &'a Peers) -> Option<(Pid, &'a Peer)> {
+        let mut listed = self.candidates.iter().filter_map(|pid| Some((*pid, peers.get(pid)?)));
+        listed.find(|(pid, peer)| peer.reader().is_some() && self.skipped(*pid, peer).is_none())
+    }
+
+    /// Returns the error for a call without a target, unless a candidate is worth waiting for.
+    pub(super) fn error(&self, call: CallId, own: Pid, peers: &Peers) -> Option<NoAnswer> {
+        let mut first_error = None;
+        for &pid in &self.candidates {
+            let Some(peer) = peers.get(&pid) else { continue };
+            let error = self.skipped(pid, peer).and_then(|skipped| skipped.error.clone());
+            first_error.get_or_insert(error.or_else(|| peer.error_for(pid, call))?);
+        }
+        // This may be the error of a peer that has been removed since.
+        let last_error = self.skipped.iter().rev().find_map(|skipped| skipped.error.clone());
+        last_error.or(first_error).or_else(|| Some(NoAnswer::none_listed(own, &self.candidates)))
+    }
+
+    pub(super) fn skip(&mut self, Attempt { peer, process, .. }: Attempt, error: Option<NoAnswer>) {
+        self.skipped.push(Skipped { peer, process, error });
+    }
+
+    fn skipped(&self, pid: Pid, peer: &Peer) -> Option<&Skipped> {
+        let skipped = self.skipped.iter().find(|skipped| skipped.peer == pid)?;
+        (!peer.has_replaced(skipped.process)).then_some(skipped)
     }
 }
 

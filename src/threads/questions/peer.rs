@@ -1,11 +1,11 @@
 //! What the table of calls knows about one peer: which process reads questions, and the questions
 //! that are open.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crossbeam_channel::Sender;
 
-use super::call::{CallId, SetId};
+use super::call::{CallId, Turn};
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
@@ -18,6 +18,8 @@ pub(super) const MAX_UNDER_WAY: usize = 256;
 /// How many questions to one peer may wait in the outbox. It is low because a question keeps its
 /// place and its message there even if its call has ended.
 const MAX_IN_OUTBOX: usize = 64;
+
+pub(super) type Peers = BTreeMap<Pid, Peer>;
 
 #[derive(Default)]
 pub(super) struct Peer {
@@ -65,7 +67,7 @@ impl Peer {
 #[derive(Default)]
 pub(super) struct OpenQuestions {
     by_number: BTreeMap<u32, CallId>,
-    held: BTreeMap<Turn, Option<SetId>>,
+    pub(super) held: BTreeSet<Turn>,
     /// How many questions of sets are under way.
     under_way: usize,
     /// `None` until the first question.
@@ -85,19 +87,6 @@ impl Admitted {
     pub(super) fn send(self) {
         // This fails only if the server is ending or has failed, which is about to end all calls.
         let _ = self.outbox.send(self.question);
-    }
-}
-
-/// The order of the held calls. Those of `ask` go first, because the limit does not hold them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Turn {
-    is_limited: bool,
-    serial: u64,
-}
-
-impl Turn {
-    fn of(call: CallId) -> Self {
-        Self { is_limited: call.set.is_some(), serial: call.serial }
     }
 }
 
@@ -123,19 +112,10 @@ impl OpenQuestions {
         self.capacity = capacity.clamp(1, MAX_IN_OUTBOX);
     }
 
-    /// Returns whether there is space to [`admit`](Self::admit) a call that is not held, and whether
-    /// it would overtake none that is.
-    pub(super) fn is_next(&self, call: CallId) -> bool {
-        let turn = Turn::of(call);
-        self.held.first_key_value().is_none_or(|(first, _)| turn < *first) && self.has_space(turn)
-    }
-
-    pub(super) fn hold(&mut self, call: CallId) {
-        self.held.insert(Turn::of(call), call.set);
-    }
-
-    pub(super) fn remove_held(&mut self, call: CallId) {
-        self.held.remove(&Turn::of(call));
+    /// Returns whether there is space to [`admit`](Self::admit) a call, and whether it would
+    /// overtake none that is held.
+    pub(super) fn is_next(&self, turn: Turn) -> bool {
+        self.held.first().is_none_or(|first| turn <= *first) && self.has_space(turn)
     }
 
     pub(super) fn remove(&mut self, number: u32) {
@@ -144,16 +124,13 @@ impl OpenQuestions {
         }
     }
 
-    /// Returns the next held call, if there is space to [`admit`](Self::admit) it now.
-    pub(super) fn poll_held(&mut self) -> Option<CallId> {
-        let (&turn, &set) =
-            self.held.first_key_value().filter(|(turn, _)| self.has_space(**turn))?;
-        self.held.pop_first();
-        Some(CallId { set, serial: turn.serial })
+    /// Returns the first held call, if there is space for it now.
+    pub(super) fn next_held(&self) -> Option<Turn> {
+        self.held.first().copied().filter(|turn| self.has_space(*turn))
     }
 
     fn has_space(&self, turn: Turn) -> bool {
-        let is_full = self.outbox.as_ref().is_none_or(|outbox| outbox.len() >= self.capacity);
+        let is_full = self.outbox.as_ref().is_some_and(|outbox| outbox.len() >= self.capacity);
         !is_full && (!turn.is_limited || self.under_way < MAX_UNDER_WAY)
     }
 

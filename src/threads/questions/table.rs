@@ -1,19 +1,21 @@
 //! The open calls of a server, and what each piece of news does to them.
 //!
 //! Few questions are under way, so news of a peer reaches them at once. But a million calls may be
-//! waiting or held. A *review* lets those choose again, in portions, so that neither the heartbeats
-//! nor other callers wait long for the lock.
+//! waiting. Those with equal [routes](Route) form a *line*, of which only the first call chooses.
+//!
+//! News sends no question itself, but only makes calls *due*. They choose in their [turns](Turn)
+//! before the lock is freed, so none overtakes another.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 
 use crossbeam_channel::Sender;
 
-use super::call::{Attempt, Call, CallId, CallResult, Choice, OnResult, SetId, State};
+use super::call::{Attempt, Call, CallId, CallResult, OnResult, Route, SetId, State, Turn};
 use super::deadline::QuestionId;
 #[cfg(test)]
 use super::inspect::Passed;
-use super::peer::{Admitted, Peer};
+use super::peer::{Admitted, Peer, Peers};
 use super::refusal::{self, Meaning};
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
@@ -28,7 +30,8 @@ use crate::time::Time;
 /// this number belongs to another open question, and an odd one still uses all numbers.
 const NUMBER_STEP: u32 = 0x1e37_79b9;
 
-/// How many calls are reviewed, timed out or abandoned while the table stays locked.
+/// How many calls choose, time out or are abandoned while the table stays locked, so that neither
+/// the heartbeats nor other callers wait long for it.
 pub(super) const PORTION: usize = 1_000;
 
 /// Why a server makes no more calls.
@@ -63,9 +66,13 @@ pub(crate) struct Table {
     /// The capacity of the mailbox's outbox.
     outbox_capacity: usize,
     pub(super) calls: BTreeMap<CallId, Box<Call>>,
-    peers: BTreeMap<Pid, Peer>,
-    /// The first call that the review has not reached, or `None` if it is over.
-    unreviewed: Option<CallId>,
+    peers: Peers,
+    /// The calls that are not under way. No line is empty.
+    pub(super) lines: HashMap<Route, BTreeSet<Turn>>,
+    /// Those that must choose again.
+    due: BTreeSet<Turn>,
+    /// Those that have chosen to wait on. The first call of each line is here, or is due.
+    settled: BTreeSet<Turn>,
     /// `false` once a drain leaves no time to wait for a peer.
     waits_for_peers: bool,
     /// The sets whose results the application still wants.
@@ -101,7 +108,9 @@ impl Table {
             outbox_capacity: options.outbox_capacity,
             calls: BTreeMap::new(),
             peers: options.peers.iter().map(|pid| (*pid, Peer::default())).collect(),
-            unreviewed: None,
+            lines: HashMap::new(),
+            due: BTreeSet::new(),
+            settled: BTreeSet::new(),
             waits_for_peers: true,
             sets: BTreeSet::new(),
             timeouts: BTreeSet::new(),
@@ -157,6 +166,10 @@ impl Table {
         call: Box<Call>,
     ) -> (CallId, Option<Admitted>) {
         let id = CallId { set, serial: self.take_serial() };
+        if let Some(cause) = self.end {
+            self.ended.push((call, Some(Err(cause.error(false)))));
+            return (id, None);
+        }
         if let Some(set) = set {
             if !self.sets.contains(&set) {
                 self.ended.push((call, None));
@@ -164,8 +177,14 @@ impl Table {
             }
             self.set_timeout(id, call.times_out_at);
         }
+        // A call that is due could be older, and want the same peer.
+        let target = call.route.target(&self.peers).filter(|_| self.due.is_empty());
         self.calls.insert(id, call);
-        (id, self.choose(id))
+        if let Some((pid, _)) = target.filter(|(_, peer)| peer.open.is_next(Turn::of(id))) {
+            return (id, self.begin_attempt(id, pid));
+        }
+        self.join_line(id);
+        (id, None)
     }
 
     fn take_serial(&mut self) -> u64 {
@@ -206,11 +225,10 @@ impl Table {
 
     /// Removes a peer. Its calls fail at once, unless they can turn to another candidate.
     pub(crate) fn remove(&mut self, peer: Pid) {
-        let attempts = self.attempts(peer, |_| true);
-        self.peers.remove(&peer);
-        for (id, attempt) in attempts {
+        for (id, attempt) in self.attempts(peer, |_| true) {
             self.fail(id, attempt.peer_gone());
         }
+        self.peers.remove(&peer);
         self.review();
     }
 
@@ -299,7 +317,7 @@ impl Table {
     /// Records that a question leaves its outbox. Returns `false` if it is no longer open.
     pub(super) fn release(&mut self, question: &Envelope) -> bool {
         let Recipient::Peer(pid) = question.to else { return false };
-        self.send_held(pid);
+        self.offer_place(pid);
         let closed = self.peers.get(&pid).and_then(|peer| peer.closed);
         let Some(attempt) = self.attempt_mut(pid, question) else {
             #[cfg(test)]
@@ -335,6 +353,7 @@ impl Table {
     pub(crate) fn return_to_asker(&mut self, pid: Pid, question: &Envelope, reason: ReturnReason) {
         #[cfg(test)]
         self.passed.push(Passed::Returned { peer: pid, question: question.clone(), reason });
+        self.offer_place(pid);
         let Some(id) = self.call_of(pid, QuestionId::of(question).number) else { return };
         let Some(attempt) = self.calls.get(&id).and_then(|call| call.attempt()) else { return };
         let error = match reason {
@@ -350,8 +369,8 @@ impl Table {
         self.fail(id, error);
     }
 
-    /// Times out the calls of sets, and continues the review. Returns when to call this again, unless
-    /// a [request](Request::TimeOutCalls) comes first.
+    /// Times out the calls of sets. Returns when to call this again, unless a
+    /// [request](Request::TimeOutCalls) comes first.
     pub(crate) fn handle_timeout(&mut self, now: Time) -> Time {
         for _ in 0..PORTION {
             let Some(&(_, id)) = self.timeouts.first().filter(|(time, _)| now >= *time) else {
@@ -360,9 +379,7 @@ impl Table {
             self.timeouts.pop_first();
             self.time_out(id);
         }
-        self.review_portion();
-        let next_timeout = self.timeouts.first().map_or(Time::NEVER, |(time, _)| *time);
-        self.alarm = if self.unreviewed.is_some() { now } else { next_timeout };
+        self.alarm = self.timeouts.first().map_or(Time::NEVER, |(time, _)| *time);
         self.alarm
     }
 
@@ -382,6 +399,7 @@ impl Table {
     pub(crate) fn end(&mut self, cause: End) {
         let cause = *self.end.get_or_insert(cause);
         self.timeouts.clear();
+        (self.lines, self.due, self.settled) = Default::default();
         for peer in self.peers.values_mut() {
             *peer = Peer::default();
         }
@@ -394,74 +412,73 @@ impl Table {
 
 // How a call goes from one state to the next.
 impl Table {
-    /// Lets all calls that are not under way choose again. The output thread continues that if they
-    /// are many.
+    /// Makes the first call of each line due.
     fn review(&mut self) {
-        self.unreviewed = self.calls.keys().next().copied();
-        self.review_portion();
-        if self.unreviewed.is_some() {
-            self.set_alarm(Time::START);
-        }
+        self.due.append(&mut self.settled);
     }
 
-    fn review_portion(&mut self) {
-        let Some(first) = self.unreviewed else { return };
-        let mut ids = self.calls.range(first..).map(|(id, _)| *id);
-        let portion: Vec<_> = ids.by_ref().take(PORTION).collect();
-        self.unreviewed = ids.next();
-        for id in portion {
-            self.route(id);
-        }
+    /// Makes the first call due that is held at this peer, if there is space for it now.
+    fn offer_place(&mut self, pid: Pid) {
+        self.due.extend(self.peers.get(&pid).and_then(|peer| peer.open.next_held()));
     }
 
-    fn route(&mut self, id: CallId) {
-        if let Some(question) = self.choose(id) {
-            question.send();
+    /// Lets the due calls choose. The output thread continues that if they are many.
+    pub(super) fn advance(&mut self) {
+        for _ in 0..PORTION {
+            let Some(turn) = self.due.pop_first() else { return };
+            self.choose(turn);
         }
+        self.set_alarm(Time::START);
     }
 
-    /// Lets a call ask a candidate, wait for one, or fail, unless its question is under way.
-    fn choose(&mut self, id: CallId) -> Option<Admitted> {
-        let call = self.calls.get(&id).filter(|call| call.attempt().is_none())?;
-        let choice = match self.end {
-            Some(cause) => Choice::Fail(cause.error(false)),
-            None => call.choose(id, self.own, &self.peers),
-        };
-        match choice {
-            // The peer may have had no reader for a while.
-            Choice::Ask(peer) if call.state == State::Held(peer) => self.send_held(peer),
-            Choice::Ask(peer) => return self.ask(id, peer),
-            Choice::Wait if self.waits_for_peers => self.set_waiting(id),
-            Choice::Wait => {
-                let gone = |pid| NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false };
-                let error = call.awaited_peer(&self.peers).map_or(NoAnswer::NobodyToAsk, gone);
+    /// Lets a call ask its target, wait on, or fail.
+    fn choose(&mut self, turn: Turn) {
+        let id = turn.call;
+        self.set_state(id, State::Waiting);
+        self.settled.insert(turn);
+        let Some(call) = self.calls.get(&id) else { return };
+        match call.route.target(&self.peers) {
+            Some((pid, peer)) if peer.open.is_next(turn) => {
+                self.leave_line(id);
+                if let Some(question) = self.begin_attempt(id, pid) {
+                    question.send();
+                }
+            }
+            Some((pid, _)) => self.set_state(id, State::Held(pid)),
+            None if let Some(error) = self.reason_not_to_wait(id, call) => {
                 self.close(id, Some(Err(error)));
             }
-            Choice::Fail(error) => self.close(id, Some(Err(error))),
+            None => {}
         }
-        None
     }
 
-    /// Returns the question for this peer if there is space for it, and otherwise holds the call.
-    fn ask(&mut self, id: CallId, pid: Pid) -> Option<Admitted> {
-        self.set_waiting(id);
-        let open = &mut self.peers.get_mut(&pid)?.open;
-        open.open_outbox(self.outbox_capacity, || (self.open_outbox)(pid));
-        if open.is_next(id) {
-            return self.begin_attempt(id, pid);
+    /// Returns the error for a call without a target, unless it should wait for one.
+    fn reason_not_to_wait(&self, id: CallId, call: &Call) -> Option<NoAnswer> {
+        let error = call.route.error(id, self.own, &self.peers);
+        if error.is_some() || self.waits_for_peers {
+            return error;
         }
-        open.hold(id);
-        self.calls.get_mut(&id)?.hold(pid);
-        None
+        let gone = |pid| NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false };
+        Some(call.awaited_peer(&self.peers).map_or(NoAnswer::NobodyToAsk, gone))
     }
 
-    /// Puts the held questions to a peer into its outbox, as far as there is space.
-    fn send_held(&mut self, pid: Pid) {
-        let next = |peer: &mut Peer| peer.reader().and_then(|_| peer.open.poll_held());
-        while let Some(id) = self.peers.get_mut(&pid).and_then(next) {
-            if let Some(question) = self.begin_attempt(id, pid) {
-                question.send();
-            }
+    fn join_line(&mut self, id: CallId) {
+        let Some(call) = self.calls.get(&id) else { return };
+        let line = self.lines.entry(call.route.clone()).or_default();
+        line.insert(Turn::of(id));
+        self.due.extend(line.first().filter(|first| first.call == id));
+    }
+
+    fn leave_line(&mut self, id: CallId) {
+        let Some(call) = self.calls.get(&id).filter(|it| it.attempt().is_none()) else { return };
+        let Some(line) = self.lines.get_mut(&call.route) else { return };
+        let turn = Turn::of(id);
+        for calls in [&mut *line, &mut self.due, &mut self.settled] {
+            calls.remove(&turn);
+        }
+        match line.first() {
+            Some(next) => self.due.extend((*next > turn).then_some(next)),
+            None => drop(self.lines.remove(&call.route)),
         }
     }
 
@@ -477,28 +494,34 @@ impl Table {
             }
         };
         let attempt = Attempt { peer: pid, process: peer.reader()?, number, may_have_run: false };
-        call.begin(attempt);
+        let question = call.begin(attempt);
         #[cfg(test)]
-        self.passed.push(Passed::Asked(call.question(attempt)));
-        peer.open.admit(id, number, call.question(attempt))
+        self.passed.push(Passed::Asked(question.clone()));
+        peer.open.open_outbox(self.outbox_capacity, || (self.open_outbox)(pid));
+        peer.open.admit(id, number, question)
     }
 
-    fn set_waiting(&mut self, id: CallId) {
-        if let Some(call) = self.calls.get_mut(&id) {
-            let state = mem::replace(&mut call.state, State::Waiting);
-            self.free_place(id, state);
+    /// Makes a call wait, or holds it.
+    fn set_state(&mut self, id: CallId, state: State) {
+        let Some(call) = self.calls.get_mut(&id) else { return };
+        let previous = mem::replace(&mut call.state, state);
+        self.free_place(id, previous);
+        if let State::Held(pid) = state
+            && let Some(peer) = self.peers.get_mut(&pid)
+        {
+            peer.open.held.insert(Turn::of(id));
         }
     }
 
     /// Gives up a call's place at its peer. `release` drops a question that is still in the outbox.
     fn free_place(&mut self, id: CallId, state: State) {
         let (State::Held(pid) | State::UnderWay(Attempt { peer: pid, .. })) = state else { return };
-        let Some(peer) = self.peers.get_mut(&pid) else { return };
+        let Some(Peer { open, .. }) = self.peers.get_mut(&pid) else { return };
         match state {
-            State::UnderWay(attempt) => peer.open.remove(attempt.number),
-            State::Held(_) | State::Waiting => peer.open.remove_held(id),
+            State::UnderWay(attempt) => open.remove(attempt.number),
+            State::Held(_) | State::Waiting => _ = open.held.remove(&Turn::of(id)),
         }
-        self.send_held(pid);
+        self.due.extend(open.next_held());
     }
 
     /// Closes the questions to a peer that will get no answer. One that may have run fails its call,
@@ -527,7 +550,7 @@ impl Table {
     fn skip(&mut self, id: CallId, error: Option<NoAnswer>) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let Some(attempt) = call.attempt() else { return };
-        call.skip(attempt.peer, attempt.process, error);
+        call.route.skip(attempt, error);
         self.repeat(id);
     }
 
@@ -538,8 +561,8 @@ impl Table {
         }
         #[cfg(test)]
         self.passed.push(Passed::Repeated(call.msg.clone()));
-        self.set_waiting(id);
-        self.route(id);
+        self.set_state(id, State::Waiting);
+        self.join_line(id);
     }
 
     /// Ends the wait of the open calls for a successor of this process.
@@ -553,6 +576,7 @@ impl Table {
     }
 
     fn close(&mut self, id: CallId, result: Option<CallResult>) {
+        self.leave_line(id);
         let Some(call) = self.calls.remove(&id) else { return };
         if id.set.is_some() {
             self.timeouts.remove(&(call.times_out_at, id));

@@ -13,7 +13,6 @@ use crate::no_answer::NoAnswer;
 use crate::tests::fixtures::{PEER, VirtualClock, at, ms, options, process};
 use crate::threads::request::Request;
 use crate::threads::shared::ServerOptions;
-use crate::time::Time;
 
 const OTHER: Pid = Pid::new(3);
 const FIRST: Incarnation = Incarnation::of(process(1));
@@ -322,13 +321,62 @@ fn many_calls_fail_and_time_out_in_portions() {
     bench.table().handle_timeout(at(0));
     bench.requests.try_iter().count();
     bench.table().remove(OTHER);
-    assert_eq!(count(), PORTION * 2);
     assert_matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls));
-    assert_eq!(bench.table().handle_timeout(at(1)), at(1));
-    assert_eq!(bench.table().handle_timeout(at(2)), Time::NEVER);
-    assert_eq!(count(), 0);
+    // Whoever locks the table does one more portion.
+    assert_eq!([count(), count(), count()], [PORTION * 2, PORTION, 0]);
 
     start_many(&bench, PORTION + 1, &[PEER]);
     assert_eq!(bench.table().handle_timeout(at(5_000)), at(0) + TIMEOUT);
     assert_eq!(count(), 1);
+}
+
+fn messages(questions: &[Envelope]) -> Vec<&str> {
+    questions.iter().map(|question| str::from_utf8(&question.msg).unwrap()).collect()
+}
+
+#[test]
+fn waiting_calls_go_on_if_their_peer_is_removed_and_added_again() {
+    let bench = Bench::new();
+    start_many(&bench, PORTION * 5, &[PEER]);
+    bench.table().remove(PEER);
+    bench.table().add(PEER);
+    bench.bring_up(PEER, FIRST);
+    assert_eq!(bench.send().len(), MAX_UNDER_WAY);
+}
+
+#[test]
+fn the_questions_of_all_sets_keep_their_order_beside_a_backlog() {
+    let bench = Bench::new();
+    bench.table().note_gone(PEER);
+    start_many(&bench, PORTION * 5, &[OTHER]);
+    let sets = [(); 3].map(|()| bench.table().open_set());
+    for number in 0..8 {
+        if number == 6 {
+            bench.bring_up(PEER, FIRST);
+        }
+        bench.start(Some(sets[2 - number % 3]), &[PEER], number.to_string());
+    }
+    assert_eq!(messages(&bench.send()), ["0", "1", "2", "3", "4", "5", "6", "7"]);
+}
+
+#[test]
+fn no_question_leaves_after_the_end_even_if_a_peer_comes_up() {
+    let bench = Bench::new();
+    bench.table().end(End::Stopped);
+    bench.bring_up(PEER, SECOND);
+    assert_eq!(error(&bench.ask(&[PEER])), End::Stopped.error(false));
+    assert_eq!(bench.send(), []);
+}
+
+#[test]
+fn a_new_call_does_not_take_the_space_of_a_question_that_is_just_leaving() {
+    let bench = Bench::new();
+    let set = bench.table().open_set();
+    for msg in ["0", "1", "2"] {
+        bench.start(Some(set), &[PEER], msg.into());
+    }
+    let leaving = bench.outbox.recv().unwrap();
+    bench.start(Some(set), &[PEER, OTHER], "3".into());
+    assert!(bench.questions.release(&leaving));
+    assert_eq!(messages(&bench.send()), ["1", "2", "3"]);
 }
