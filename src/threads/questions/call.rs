@@ -99,14 +99,16 @@ pub(super) struct Route {
     has_set: bool,
 }
 
-/// A process that could not take the question, and is not asked again.
+/// A process that could not take the question.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Skipped {
     peer: Pid,
     process: Incarnation,
     /// The error for the case that no other candidate is left. `None` if it has declined the
-    /// question, because its successor is then worth waiting for.
+    /// question. It is then never asked again, but its successor is worth waiting for.
     error: Option<NoAnswer>,
+    /// An error may be a matter of the link, so it holds only for this [`Peer::stay`].
+    stay: u64,
 }
 
 impl Call {
@@ -188,13 +190,14 @@ impl Route {
         last_error.or(first_error).or_else(|| Some(NoAnswer::none_listed(own, &self.candidates)))
     }
 
-    pub(super) fn skip(&mut self, Attempt { peer, process, .. }: Attempt, error: Option<NoAnswer>) {
-        self.skipped.push(Skipped { peer, process, error });
+    pub(super) fn skip(&mut self, attempt: Attempt, error: Option<NoAnswer>, stay: u64) {
+        self.skipped.push(Skipped { peer: attempt.peer, process: attempt.process, error, stay });
     }
 
     fn skipped(&self, pid: Pid, peer: &Peer) -> Option<&Skipped> {
         let skipped = self.skipped.iter().find(|skipped| skipped.peer == pid)?;
-        (!peer.has_replaced(skipped.process)).then_some(skipped)
+        let is_forgiven = skipped.error.is_some() && skipped.stay != peer.stay;
+        (!is_forgiven && !peer.has_replaced(skipped.process)).then_some(skipped)
     }
 }
 

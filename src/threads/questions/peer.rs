@@ -25,6 +25,8 @@ pub(super) type Peers = BTreeMap<Pid, Peer>;
 pub(super) struct Peer {
     /// The peer's current process, or `None` if the peer is not up.
     pub(super) incarnation: Option<Incarnation>,
+    /// Gets a new value each time that the peer comes up, even with the same process.
+    pub(super) stay: u64,
     /// The process that is known to hear this one. Any other may stop without sending this server a
     /// last acknowledgement, so questions to it could not be repeated.
     pub(super) acquainted: Option<Incarnation>,

@@ -235,9 +235,12 @@ impl Table {
     /// Sets which process of the peer receives new questions. With `None`, new questions wait until
     /// the peer is up. Questions that are already open stay open.
     pub(crate) fn set_incarnation(&mut self, peer: Pid, incarnation: Option<Incarnation>) {
+        let stay = self.take_serial();
         if let Some(peer) = self.peers.get_mut(&peer) {
             peer.incarnation = incarnation;
-            peer.finished = peer.finished.filter(|_| incarnation.is_none());
+            if incarnation.is_some() {
+                (peer.stay, peer.finished) = (stay, None);
+            }
         }
         self.review();
     }
@@ -550,7 +553,7 @@ impl Table {
     fn skip(&mut self, id: CallId, error: Option<NoAnswer>) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let Some(attempt) = call.attempt() else { return };
-        call.route.skip(attempt, error);
+        call.route.skip(attempt, error, self.peers.get(&attempt.peer).map_or(0, |peer| peer.stay));
         self.repeat(id);
     }
 

@@ -380,3 +380,15 @@ fn a_new_call_does_not_take_the_space_of_a_question_that_is_just_leaving() {
     assert!(bench.questions.release(&leaving));
     assert_eq!(messages(&bench.send()), ["1", "2", "3"]);
 }
+
+#[test]
+fn a_process_that_is_added_again_is_asked_again_unless_it_has_declined() {
+    let bench = Bench::new();
+    let _declined = bench.start(None, &[PEER, OTHER], "declined".into());
+    bench.decline(PEER, &bench.send_one());
+    let _unsent = bench.start(None, &[PEER, OTHER], "unsent".into());
+    bench.table().remove(PEER);
+    bench.table().add(PEER);
+    bench.bring_up(PEER, FIRST);
+    assert_eq!(bench.send_one().msg, "unsent");
+}
