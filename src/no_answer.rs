@@ -39,22 +39,22 @@ pub enum NoAnswer {
     },
     /// No answer arrived in time. A later answer is dropped.
     ///
-    /// If there is no diagnosis, the cause is often in the peer's application:
+    /// If there is no diagnosis and the question may have run, the cause is often in the peer's
+    /// application:
     ///
     /// - It is slow.
     /// - It does not read its inbox.
     /// - It forgets to answer.
-    /// - It drains or has [declined](crate::Asker::decline) the question, and does not restart.
     /// - It replies with [`Envelope::to`](crate::Envelope::to), which creates an ordinary message. Use
     ///   [`Asker::answer`](crate::Asker::answer) or [`Envelope::reply`](crate::Envelope::reply) instead.
     /// - It forwards the question. A forwarded question becomes an ordinary message, so the next
     ///   server cannot answer it.
-    #[error("there was no answer from peer {pid} in time{}", because(.diagnosis.as_ref()))]
+    #[error("there was no answer from peer {pid} in time{}{}", because(.diagnosis.as_ref()), self.hint())]
     #[non_exhaustive]
     TimedOut {
         /// The pid that was asked.
         pid: Pid,
-        /// Why this server cannot talk to the peer, or `None` if it can.
+        /// Why the peer gets no questions, or `None` if it does.
         diagnosis: Option<Diagnosis>,
         /// See [`NoAnswer::may_have_run`].
         may_have_run: bool,
@@ -67,8 +67,8 @@ pub enum NoAnswer {
     PeerGone {
         /// The pid that was asked.
         pid: Pid,
-        /// Why this server cannot talk to the peer. This is `None` if there is no fault to explain:
-        /// the peer drains, was removed from the configuration, or has restarted and is up again.
+        /// Why the peer gets no questions. This is `None` if it was removed from the configuration,
+        /// or has restarted and is up again.
         diagnosis: Option<Diagnosis>,
         /// See [`NoAnswer::may_have_run`].
         may_have_run: bool,
@@ -141,6 +141,13 @@ impl NoAnswer {
             | Self::Ended { may_have_run, .. } => may_have_run,
         }
     }
+
+    /// Explains a timeout for which the peer may not be to blame.
+    fn hint(&self) -> &'static str {
+        let Self::TimedOut { diagnosis: None, may_have_run: false, .. } = self else { return "" };
+        "; the question has not run, because it was declined, or had not left this server, whose \
+         callers have at most 256 under way to a peer"
+    }
 }
 
 #[cfg(test)]
@@ -149,8 +156,9 @@ mod tests {
     use crate::tests::fixtures::PEER;
 
     #[test]
-    fn a_timeout_without_a_diagnosis_names_the_peer() {
-        let error = NoAnswer::TimedOut { pid: PEER, diagnosis: None, may_have_run: false };
-        assert_eq!(error.to_string(), "there was no answer from peer 2 in time");
+    fn a_timeout_without_a_diagnosis_names_the_peer_and_says_if_the_question_has_not_run() {
+        let error = |may_have_run| NoAnswer::TimedOut { pid: PEER, diagnosis: None, may_have_run };
+        assert_eq!(error(true).to_string(), "there was no answer from peer 2 in time");
+        assert!(error(false).to_string().contains("in time; the question has not run, because"));
     }
 }

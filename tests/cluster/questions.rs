@@ -258,6 +258,26 @@ fn call_absent_peer(server: &Server) -> Call {
 }
 
 #[test]
+fn an_error_says_that_the_peer_drains() {
+    let [(_one, server_one), (_two, server_two)] = Cluster::simulated(2).start_all();
+    server_two.drain(BOUND);
+    await_stats(&server_one, TWO, |peer| peer.draining);
+    let ask = || server_one.asker().ask(TWO, "pay 5", Duration::from_millis(1)).unwrap_err();
+    wait_until(|| ask().to_string().contains("drains"));
+    assert_eq!(server_one.diagnose(TWO), None);
+}
+
+#[test]
+fn an_error_says_that_the_peer_has_dropped_its_outboxes() {
+    let [(_one, server_one), (two, _server_two)] = Cluster::simulated(2).start_all();
+    let call = Call::start(&server_one, TWO, "pay 5");
+    receive(&two);
+    drop(two.outbox);
+    let error = call.result().unwrap_err();
+    assert!(error.to_string().contains("has dropped all its outboxes"), "{error}");
+}
+
+#[test]
 fn a_call_stops_waiting_for_an_absent_peer_that_is_removed() {
     let cluster = Cluster::simulated(2);
     let (_mailbox, server) = cluster.start(ONE);
