@@ -30,6 +30,8 @@ struct Process {
     incarnation: Incarnation,
     /// The largest message that it accepts, in bytes.
     max_message: u32,
+    /// Whether it has stopped or finished, which ends all its calls. A drain does not.
+    has_ended: bool,
 }
 
 impl Answering {
@@ -60,7 +62,14 @@ impl Answering {
     /// Records the process of a peer that has come up, and the largest message that it accepts.
     pub(crate) fn note_up(&self, peer: Pid, incarnation: Incarnation, max_message: u32) {
         if let Some(process) = self.askers().get_mut(&peer) {
-            *process = Some(Process { incarnation, max_message });
+            *process = Some(Process { incarnation, max_message, has_ended: false });
+        }
+    }
+
+    /// Records that the process which came up last has stopped or finished.
+    pub(crate) fn note_ended(&self, peer: Pid) {
+        if let Some(Some(process)) = self.askers().get_mut(&peer) {
+            process.has_ended = true;
         }
     }
 
@@ -90,10 +99,11 @@ impl Answering {
 
     /// Returns whether a reply to a received envelope may still be useful. A reply is useless if
     /// the sender is no longer a peer. A reply to a question is also useless if the asking server
-    /// has restarted, or if the question's deadline has passed.
+    /// has ended or restarted, or if the question's deadline has passed.
     pub(crate) fn is_awaited(&self, envelope: &Envelope) -> bool {
         let Some(process) = self.askers().get(&envelope.from).copied() else { return false };
-        let is_gone = process.is_some_and(|process| process.incarnation != envelope.incarnation);
+        let is_gone =
+            process.is_some_and(|it| it.has_ended || it.incarnation != envelope.incarnation);
         !envelope.is_question() || !is_gone && !self.has_expired(envelope)
     }
 
@@ -173,6 +183,17 @@ mod tests {
         clock.set(at(50_302));
         assert!(!answering.is_awaited(&question));
         assert!(!answering.release(&question.reply("too late")));
+    }
+
+    #[test]
+    fn a_question_of_a_process_that_has_ended_is_not_awaited() {
+        let answering = answering(&VirtualClock::new(at(0)));
+        answering.note_ended(PEER);
+        assert!(!answering.is_awaited(&received_question()));
+
+        let incarnation = Incarnation::of(process(2));
+        answering.note_up(PEER, incarnation, 1_000);
+        assert!(answering.is_awaited(&Envelope { incarnation, ..received_question() }));
     }
 
     #[test]

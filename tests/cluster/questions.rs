@@ -130,6 +130,22 @@ fn expired_question(asker: &Asker, two: &Mailbox, answerer: &Asker) -> Envelope 
 }
 
 #[test]
+fn a_question_is_awaited_while_its_caller_drains_but_not_once_it_has_shut_down() {
+    let [(one, server_one), (two, server_two)] = Cluster::simulated(2).start_all();
+    let (caller, _results) = server_one.asker().calls();
+    caller.start((), &[TWO], "pay 5", Duration::MAX);
+    let question = receive(&two);
+    server_one.drain(BOUND);
+    await_stats(&server_two, ONE, |peer| peer.draining);
+    assert!(server_two.asker().is_awaited(&question));
+
+    drop(one);
+    server_one.shutdown().unwrap();
+    await_event(&server_two, |event| matches!(event, Event::Left { .. }));
+    assert!(!server_two.asker().is_awaited(&question));
+}
+
+#[test]
 fn an_expired_answer_is_no_error_and_is_not_sent() {
     for cluster in Cluster::with_each_transport(2) {
         let [(_one, server_one), (two, server_two)] = cluster.start_all();

@@ -95,7 +95,9 @@ impl Process {
                 sent => (sent.is_ok(), REPLIES),
             },
             (None, Some(asker)) if !asker.is_awaited(question) => {
-                if !self.peer_states.was_replaced(to, id.asker) && !self.link(to).was_removed {
+                let is_gone =
+                    self.peer_states.was_replaced(to, id.asker) || self.peer_states.has_left(to);
+                if !is_gone && !self.link(to).was_removed {
                     world.audit.questions.check_has_expired(id, world.now);
                 }
                 asker.respond(question, kind, |_| reply).expect("a late answer is no error");
