@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,7 +22,8 @@ impl Asker {
     /// Returns a [`Caller`], which starts calls without waiting for them, and the channel of their
     /// [`Results`]. Each result comes with the key of its call, which can have any type.
     ///
-    /// This function asks all replicas at once, and returns as soon as a majority has answered:
+    /// This function asks all replicas at once, and returns as soon as a majority has answered, or
+    /// no longer can:
     ///
     /// ```
     /// use std::thread;
@@ -34,19 +35,21 @@ impl Asker {
     ///     for &replica in replicas {
     ///         caller.start(replica, &[replica], msg, Duration::from_secs(30));
     ///     }
-    ///     drop(caller); // so that the loop ends with the last call
     ///
+    ///     let majority = replicas.len() / 2 + 1;
+    ///     let mut possible = replicas.len();
     ///     let mut answers = Vec::new();
-    ///     for (replica, result) in results {
-    ///         match result {
-    ///             Ok(answer) => answers.push(answer),
-    ///             Err(error) => eprintln!("replica {replica} does not count: {error}"),
-    ///         }
-    ///         if answers.len() > replicas.len() / 2 {
-    ///             return Some(answers); // abandons the other calls
+    ///     while answers.len() < majority && possible >= majority {
+    ///         match results.recv().ok()? {
+    ///             (_, Ok(answer)) => answers.push(answer),
+    ///             (replica, Err(error)) => {
+    ///                 eprintln!("replica {replica} does not count: {error}");
+    ///                 possible -= 1;
+    ///             }
     ///         }
     ///     }
-    ///     None
+    ///     results.detach(); // or a slow replica might never get the question
+    ///     (answers.len() == majority).then_some(answers)
     /// }
     ///
     /// // Of the three replicas, only servers 3 and 4 run.
@@ -73,9 +76,11 @@ impl Asker {
         let set = self.questions.lock().open_set();
         // The application bounds this channel, because each call that it starts has one result.
         let (results, receiver) = unbounded();
-        let caller = Caller(Arc::new(Set { id: set, asker: self.clone(), results }));
-        let interest = Interest { set, questions: Arc::clone(&self.questions) };
-        (caller, Results { receiver, _interest: Arc::new(interest) })
+        let interest = Arc::new(Interest { set, questions: Arc::clone(&self.questions) });
+        let set =
+            Arc::new(Set { id: set, asker: self.clone(), results, detached: OnceLock::new() });
+        let results = Results { interest, receiver, set: Arc::downgrade(&set) };
+        (Caller(set), results)
     }
 }
 
@@ -89,6 +94,8 @@ struct Set<K> {
     id: SetId,
     asker: Asker,
     results: Sender<KeyedResult<K>>,
+    /// Keeps the calls from being abandoned.
+    detached: OnceLock<Arc<Interest>>,
 }
 
 impl<K: Send + 'static> Caller<K> {
@@ -110,7 +117,7 @@ impl<K: Send + 'static> Caller<K> {
     pub fn start(&self, key: K, peers: &[Pid], msg: impl Into<Bytes>, timeout: Duration) {
         let set = Arc::clone(&self.0);
         let on_result = move |result| {
-            // This fails only if the calls are being abandoned.
+            // This fails only if the calls are detached, or are being abandoned.
             let _ = set.results.send((key, with_diagnosis(result, &set.asker.monitor)));
         };
         self.0.asker.questions.start(Some(self.0.id), peers, msg.into(), timeout, on_result);
@@ -151,15 +158,30 @@ impl<K> fmt::Debug for Caller<K> {
 /// This dereferences to a [`Receiver`], so it has the same methods, and fits into `select!`. The
 /// channel ends once the caller and its clones are dropped, and all their calls have ended.
 ///
-/// Dropping this value and its clones abandons the calls. A question that has not left its outbox is
-/// then never sent, and `start` does nothing. Any other may still run, and counts as under way until
-/// it is answered or times out. The key of a call that ends at that very moment is dropped on a
-/// thread of the server, so its destructor must neither block nor panic.
+/// Dropping this value and its clones abandons the calls, unless you [`detach`](Self::detach) them. A
+/// question that has not left its outbox is then never sent, and `start` does nothing. Any other may
+/// still run, and counts as under way until it is answered or times out. The key of a call that ends
+/// at that very moment is dropped on a thread of the server, so its destructor must neither block
+/// nor panic.
 #[must_use = "dropping the results abandons the calls"]
 pub struct Results<K> {
     /// This field comes first, so that the calls are abandoned before their channel is gone.
-    _interest: Arc<Interest>,
+    interest: Arc<Interest>,
     receiver: Receiver<KeyedResult<K>>,
+    set: Weak<Set<K>>,
+}
+
+impl<K: Copy> Results<K> {
+    /// Drops this value, but lets the caller's calls go on until they end or time out, also those
+    /// that it starts later. Each keeps its message until then.
+    ///
+    /// The keys must be `Copy`, because a thread of the server drops them, and cannot risk a
+    /// destructor that blocks or panics.
+    pub fn detach(self) {
+        if let Some(set) = self.set.upgrade() {
+            set.detached.get_or_init(|| self.interest);
+        }
+    }
 }
 
 /// Abandons a set of calls when it is dropped. A `Sender` could learn that its `Receiver` is gone
@@ -185,7 +207,8 @@ impl<K> Deref for Results<K> {
 
 impl<K> Clone for Results<K> {
     fn clone(&self) -> Self {
-        Self { receiver: self.receiver.clone(), _interest: Arc::clone(&self._interest) }
+        let Self { interest, receiver, set } = self;
+        Self { interest: Arc::clone(interest), receiver: receiver.clone(), set: Weak::clone(set) }
     }
 }
 
