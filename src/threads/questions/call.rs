@@ -20,11 +20,15 @@ pub(super) type OnResult = Box<dyn FnOnce(CallResult) + Send>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SetId(pub(super) u64);
 
+impl SetId {
+    /// For the calls of `ask`. An `Option` would make each comparison of two calls slower.
+    pub(super) const NONE: Self = Self(0);
+}
+
 /// Identifies a call. The calls of a set are neighbours in this order, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallId {
-    /// `None` for `ask`.
-    pub(super) set: Option<SetId>,
+    pub(super) set: SetId,
     pub(super) serial: u64,
 }
 
@@ -39,7 +43,7 @@ pub(super) struct Turn {
 
 impl Turn {
     pub(super) fn of(call: CallId) -> Self {
-        Self { is_limited: call.set.is_some(), serial: call.serial, call }
+        Self { is_limited: call.set != SetId::NONE, serial: call.serial, call }
     }
 }
 
@@ -167,8 +171,8 @@ impl Call {
 }
 
 impl Route {
-    pub(super) fn new(set: Option<SetId>, candidates: &[Pid]) -> Self {
-        Self { candidates: candidates.into(), skipped: Vec::new(), has_set: set.is_some() }
+    pub(super) fn new(set: SetId, candidates: &[Pid]) -> Self {
+        Self { candidates: candidates.into(), skipped: Vec::new(), has_set: set != SetId::NONE }
     }
 
     /// Returns the first candidate whose process reads questions, and was not skipped.

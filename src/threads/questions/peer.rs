@@ -1,11 +1,12 @@
 //! What the table of calls knows about one peer: which process reads questions, and the questions
 //! that are open.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{BuildHasherDefault, Hasher};
 
 use crossbeam_channel::Sender;
 
-use super::call::{CallId, Turn};
+use super::call::{CallId, SetId, Turn};
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
@@ -15,9 +16,9 @@ use crate::no_answer::NoAnswer;
 /// answers, however large they are. Calls of `ask` do not count, because threads limit their number.
 pub(super) const MAX_UNDER_WAY: usize = 256;
 
-/// How many questions to one peer may wait in the outbox. It is low because a question keeps its
-/// place and its message there even if its call has ended.
-const MAX_IN_OUTBOX: usize = 64;
+/// How many questions to one peer may wait in the outbox. A question keeps its place and its message
+/// there even if its call has ended. With fewer, calls would wait in line below their limit.
+const MAX_IN_OUTBOX: usize = MAX_UNDER_WAY;
 
 pub(super) type Peers = BTreeMap<Pid, Peer>;
 
@@ -68,7 +69,7 @@ impl Peer {
 /// The calls that are [held or under way](super::call::State) at one peer.
 #[derive(Default)]
 pub(super) struct OpenQuestions {
-    by_number: BTreeMap<u32, CallId>,
+    by_number: HashMap<u32, CallId, BuildHasherDefault<NumberHasher>>,
     pub(super) held: BTreeSet<Turn>,
     /// How many questions of sets are under way.
     under_way: usize,
@@ -76,6 +77,20 @@ pub(super) struct OpenQuestions {
     outbox: Option<Sender<Envelope>>,
     /// How many questions the outbox may hold.
     capacity: usize,
+}
+
+/// This server chooses the numbers of its questions itself, so a cheap hash is safe.
+#[derive(Default)]
+struct NumberHasher(u64);
+
+impl Hasher for NumberHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.iter().fold(self.0, |hash, byte| hash << 8 | u64::from(*byte));
+    }
+
+    fn finish(&self) -> u64 {
+        self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32)
+    }
 }
 
 /// A question for which its outbox has space.
@@ -121,7 +136,7 @@ impl OpenQuestions {
     }
 
     pub(super) fn remove(&mut self, number: u32) {
-        if self.by_number.remove(&number).is_some_and(|call| call.set.is_some()) {
+        if self.by_number.remove(&number).is_some_and(|call| call.set != SetId::NONE) {
             self.under_way -= 1;
         }
     }
@@ -143,7 +158,7 @@ impl OpenQuestions {
         question: Envelope,
     ) -> Option<Admitted> {
         self.by_number.insert(number, call);
-        self.under_way += usize::from(call.set.is_some());
+        self.under_way += usize::from(call.set != SetId::NONE);
         Some(Admitted { outbox: self.outbox.clone()?, question })
     }
 }

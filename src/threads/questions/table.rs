@@ -141,8 +141,7 @@ impl Table {
     /// which to continue.
     pub(super) fn abandon(&mut self, set: SetId, newest: u64) -> (Vec<OnResult>, Option<u64>) {
         self.sets.remove(&set);
-        let range =
-            CallId { set: Some(set), serial: 0 }..=CallId { set: Some(set), serial: newest };
+        let range = CallId { set, serial: 0 }..=CallId { set, serial: newest };
         // The newest call goes first, so that no held one takes the place of an older one.
         let mut ids = self.calls.range(range).rev().map(|(id, _)| *id);
         let portion: Vec<_> = ids.by_ref().take(PORTION).collect();
@@ -160,17 +159,13 @@ impl Table {
     }
 
     /// Starts a call. Returns its question too, if that can be sent at once.
-    pub(super) fn start(
-        &mut self,
-        set: Option<SetId>,
-        call: Box<Call>,
-    ) -> (CallId, Option<Admitted>) {
+    pub(super) fn start(&mut self, set: SetId, call: Box<Call>) -> (CallId, Option<Admitted>) {
         let id = CallId { set, serial: self.take_serial() };
         if let Some(cause) = self.end {
             self.ended.push((call, Some(Err(cause.error(false)))));
             return (id, None);
         }
-        if let Some(set) = set {
+        if set != SetId::NONE {
             if !self.sets.contains(&set) {
                 self.ended.push((call, None));
                 return (id, None);
@@ -581,7 +576,7 @@ impl Table {
     fn close(&mut self, id: CallId, result: Option<CallResult>) {
         self.leave_line(id);
         let Some(call) = self.calls.remove(&id) else { return };
-        if id.set.is_some() {
+        if id.set != SetId::NONE {
             self.timeouts.remove(&(call.times_out_at, id));
         }
         self.free_place(id, call.state);
