@@ -60,8 +60,8 @@ pub enum NoAnswer {
         may_have_run: bool,
     },
     /// The peer is down, does not hear this server, has left, was restarted, or was removed from the
-    /// configuration. Or this server [drains](crate::Server::drain), and has no more time to wait
-    /// for a peer that is away or drains too.
+    /// configuration. Or it is away, drains or has declined, and the call does not wait for it,
+    /// because it [fails fast](crate::Asker::fail_fast) or this server [drains](crate::Server::drain).
     #[error("peer {pid} is unavailable{}", because(.diagnosis.as_ref()))]
     #[non_exhaustive]
     PeerGone {

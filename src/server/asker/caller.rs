@@ -120,7 +120,8 @@ impl<K: Send + 'static> Caller<K> {
             // This fails only if the calls are detached, or are being abandoned.
             let _ = set.results.send((key, with_diagnosis(result, &set.asker.monitor)));
         };
-        self.0.asker.questions.start(Some(self.0.id), peers, msg.into(), timeout, on_result);
+        let Asker { questions, on_absence, .. } = &self.0.asker;
+        questions.start(Some(self.0.id), peers, *on_absence, msg.into(), timeout, on_result);
     }
 
     /// Works like [`start`](Self::start), but sends the question as JSON.

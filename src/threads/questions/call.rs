@@ -92,6 +92,13 @@ pub(super) struct Attempt {
     pub(super) may_have_run: bool,
 }
 
+/// What a call does if none of its candidates takes questions, but one may do so later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum OnAbsence {
+    Wait,
+    Fail,
+}
+
 /// Whom a call may ask. Calls with equal routes choose alike, so they wait in one line.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Route {
@@ -99,6 +106,7 @@ pub(super) struct Route {
     candidates: Box<[Pid]>,
     /// At most one process of each candidate, latest last.
     skipped: Vec<Skipped>,
+    pub(super) on_absence: OnAbsence,
     /// Gives `ask` lines of its own, so that the first call of each line is also its oldest.
     has_set: bool,
 }
@@ -171,8 +179,9 @@ impl Call {
 }
 
 impl Route {
-    pub(super) fn new(set: SetId, candidates: &[Pid]) -> Self {
-        Self { candidates: candidates.into(), skipped: Vec::new(), has_set: set != SetId::NONE }
+    pub(super) fn new(set: SetId, candidates: &[Pid], on_absence: OnAbsence) -> Self {
+        let has_set = set != SetId::NONE;
+        Self { candidates: candidates.into(), skipped: Vec::new(), on_absence, has_set }
     }
 
     /// Returns the first candidate whose process reads questions, and was not skipped.

@@ -11,7 +11,9 @@ use std::mem;
 
 use crossbeam_channel::Sender;
 
-use super::call::{Attempt, Call, CallId, CallResult, OnResult, Route, SetId, State, Turn};
+use super::call::{
+    Attempt, Call, CallId, CallResult, OnAbsence, OnResult, Route, SetId, State, Turn,
+};
 use super::deadline::QuestionId;
 #[cfg(test)]
 use super::inspect::Passed;
@@ -453,7 +455,7 @@ impl Table {
     /// Returns the error for a call without a target, unless it should wait for one.
     fn reason_not_to_wait(&self, id: CallId, call: &Call) -> Option<NoAnswer> {
         let error = call.route.error(id, self.own, &self.peers);
-        if error.is_some() || self.waits_for_peers {
+        if error.is_some() || self.waits_for_peers && call.route.on_absence == OnAbsence::Wait {
             return error;
         }
         let gone = |pid| NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false };

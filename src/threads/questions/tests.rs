@@ -26,6 +26,8 @@ struct Bench {
     clock: VirtualClock,
     outbox: Receiver<Envelope>,
     requests: Receiver<Request>,
+    /// For new calls.
+    on_absence: OnAbsence,
 }
 
 impl Bench {
@@ -36,7 +38,7 @@ impl Bench {
         let options = ServerOptions { peers: vec![PEER, OTHER], outbox_capacity: 2, ..options() };
         let table = Table::new(&options, wake, move |_| sender.clone());
         let questions = Questions::new(table, Arc::new(clock.clone()), Arc::default());
-        let bench = Self { questions, clock, outbox, requests };
+        let bench = Self { questions, clock, outbox, requests, on_absence: OnAbsence::Wait };
         bench.bring_up(PEER, FIRST);
         bench
     }
@@ -58,7 +60,7 @@ impl Bench {
     ) -> (CallId, Receiver<CallResult>) {
         let (sender, result) = bounded(1);
         let on_result = move |result| drop(sender.send(result));
-        (self.questions.start(set, peers, msg.into(), TIMEOUT, on_result), result)
+        (self.questions.start(set, peers, self.on_absence, msg.into(), TIMEOUT, on_result), result)
     }
 
     fn ask(&self, peers: &[Pid]) -> Receiver<CallResult> {
@@ -391,4 +393,28 @@ fn a_process_that_is_added_again_is_asked_again_unless_it_has_declined() {
     bench.table().add(PEER);
     bench.bring_up(PEER, FIRST);
     assert_eq!(bench.send_one().msg, "unsent");
+}
+
+#[test]
+fn a_call_that_fails_fast_tries_each_reader_but_waits_for_no_successor() {
+    let bench = Bench { on_absence: OnAbsence::Fail, ..Bench::new() };
+    bench.bring_up(OTHER, FIRST);
+    let result = bench.ask(&[OTHER, PEER]);
+    bench.decline(OTHER, &bench.send_one());
+    let unread = bench.send();
+    assert!(result.is_empty());
+    bench.table().note_stopping(PEER, FIRST, &unread);
+    assert_eq!(error(&result), GONE_UNRUN);
+}
+
+#[test]
+fn a_call_that_fails_fast_waits_for_a_place_but_not_behind_a_call_that_waits_for_its_peer() {
+    let mut bench = Bench::new();
+    let (set, _) = start_many(&bench, MAX_UNDER_WAY + 1, &[PEER]);
+    bench.on_absence = OnAbsence::Fail;
+    let (_, result) = bench.start(Some(set), &[PEER], "pay 5".into());
+    assert!(result.is_empty());
+    bench.table().note_gone(PEER);
+    assert_eq!(error(&result), GONE_UNRUN);
+    assert_eq!(bench.table().open_calls().len(), 1);
 }
