@@ -78,7 +78,7 @@ fn expendable_traffic_to_a_stuck_peer_neither_prolongs_nor_fails_a_stop() {
     let report = try_shut_down(server_one).unwrap();
     let peer = report.stats.peer(TWO).unwrap();
     assert_eq!(peer.accepted, 7);
-    assert_eq!(peer.acknowledged, 0);
+    assert_eq!(peer.acknowledged, 1, "only the question, which the goodbye has dropped");
 }
 
 #[test]

@@ -191,17 +191,32 @@ fn a_full_stream_leaves_room_in_another() {
 }
 
 #[test]
-fn the_goodbye_follows_all_streams() {
+fn the_goodbye_does_not_wait_for_questions() {
     let mut outgoing = connected();
-    outgoing.push(single(10), OTHER, None, at(0));
+    outgoing.push(single(10), StreamId::QUESTIONS, None, at(0));
+    assert_eq!(sent_on(&mut outgoing, 2), [(StreamId::QUESTIONS, 10)]);
+    outgoing.say_goodbye(Phase::Stopping);
+    assert_eq!(outgoing.poll_transmit(at(3)).unwrap().payload, Payload::GOODBYE);
+}
+
+#[test]
+fn the_goodbye_follows_all_other_streams() {
+    let ack_with_answer = |millis, mailbox| {
+        let mut status = ack(millis, mailbox);
+        let next = Position::start_of(Sequence::from_wire(2).unwrap());
+        status.received_ack.streams[StreamId::ANSWERS] = Progress::up_to(next);
+        status
+    };
+    let mut outgoing = connected();
+    outgoing.push(single(10), StreamId::ANSWERS, None, at(0));
     outgoing.say_goodbye(Phase::Finished);
-    assert_eq!(sent_on(&mut outgoing, 2), [(OTHER, 10)]);
+    assert_eq!(sent_on(&mut outgoing, 2), [(StreamId::ANSWERS, 10)]);
     assert!(!outgoing.lifecycle().is_settled());
-    outgoing.handle_status(&ack_of_streams(3, 1, 2)).unwrap();
+    outgoing.handle_status(&ack_with_answer(3, 1)).unwrap();
     let goodbye = outgoing.poll_transmit(at(4)).unwrap();
     assert_eq!(goodbye.header.stream, MAILBOX);
     assert_eq!(goodbye.payload, Payload::GOODBYE);
-    outgoing.handle_status(&ack_of_streams(5, 2, 2)).unwrap();
+    outgoing.handle_status(&ack_with_answer(5, 2)).unwrap();
     assert!(outgoing.lifecycle().is_settled());
 }
 

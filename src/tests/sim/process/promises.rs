@@ -77,7 +77,7 @@ impl Process {
         let arrived_at = self.pauses.last_awake(now.saturating_sub(NEWS_DELAY));
         for link in self.output.logic.iter().flat_map(Output::links) {
             let peer = link.peer();
-            let is_current = |it: &Acknowledged| Some(it.by) == peer.process();
+            let is_current = |it: &Acknowledged| it.by.is_some() && it.by == peer.process();
             if acknowledged.iter().any(is_current) && !peer.is_inbox_closed() {
                 let waits = self.waits.entry(link.ends().peer).or_default();
                 waits.acknowledged_at = arrived_at.saturating_sub(NEWS_DELAY);
