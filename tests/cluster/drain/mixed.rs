@@ -82,7 +82,7 @@ fn expendable_traffic_to_a_stuck_peer_neither_prolongs_nor_fails_a_stop() {
 }
 
 #[test]
-fn a_reply_that_a_live_peer_lacks_fails_a_stop_but_an_answer_does_not() {
+fn a_reply_or_an_answer_that_a_live_peer_lacks_fails_a_stop() {
     let [(one, server_one), (two, server_two)] =
         Cluster::simulated(2).start_all_with(without_inbox_or_linger);
     let request = receive_request(&one, &two);
@@ -92,7 +92,7 @@ fn a_reply_that_a_live_peer_lacks_fails_a_stop_but_an_answer_does_not() {
     one.outbox.send(question.reply("answer")).unwrap();
 
     let error = try_shut_down(server_one).unwrap_err();
-    assert_eq!(error.to_string(), "peer 2 has not acknowledged 1 message");
+    assert_eq!(error.to_string(), "peer 2 has not acknowledged 2 messages");
     assert_eq!(error.report.peers[0].undelivered().count(), 2);
 }
 
