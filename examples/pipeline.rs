@@ -8,7 +8,7 @@
 //!
 //! The servers are threads here, and would be processes in production. They may start in any order,
 //! and an outage may last a minute. If one fails, the sink names it instead of printing a wrong
-//! total. The example `broker` shows how to go on without a worker.
+//! total. The example `farm` shows how to go on without a worker.
 
 use std::thread;
 

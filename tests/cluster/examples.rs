@@ -61,14 +61,6 @@ fn the_boss_adds_up_every_result() {
     assert_eq!(output_of("boss"), ["there are 9592 primes below 100000"]);
 }
 
-#[test]
-fn the_broker_answers_every_question_although_workers_crash() {
-    let lines = output_of("broker");
-    assert!(lines.iter().any(|line| line.contains("rejected a question")), "{lines:#?}");
-    assert!(lines.iter().filter(|line| line.contains("is gone")).count() >= 4, "{lines:#?}");
-    assert_eq!(lines.last().unwrap(), "the squares of 1 to 50 add up to 42925");
-}
-
 /// The example itself asserts that each tally is complete.
 #[test]
 fn late_subscribers_of_the_publisher_miss_no_vote() {

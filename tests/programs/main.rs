@@ -1,8 +1,9 @@
-//! Runs the three examples that users start from as processes, beside peers that misbehave.
+//! Runs the examples that users start from as processes, beside peers that misbehave.
 //!
 //! With `--test programs`, Cargo does not rebuild the examples: see [`harness::example`].
 
 mod elections;
+mod farm;
 mod peer;
 mod program;
 mod scenarios;
