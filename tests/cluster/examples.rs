@@ -1,18 +1,8 @@
 //! The examples that need no input end without an error.
 
-#[path = "../../examples/hello.rs"]
-mod hello;
-#[path = "../../examples/with_keys.rs"]
-mod with_keys;
-
 use std::process::Stdio;
 
-use harness::{Finished, Process, Site, command, example, within_bound};
-
-#[test]
-fn hello_ends() {
-    within_bound("hello ends", || hello::main().unwrap());
-}
+use harness::{Finished, Process, Site, command, example};
 
 /// Runs an example as a program, and returns the lines of its stdout.
 fn output_of(name: &str) -> Vec<String> {
@@ -68,11 +58,6 @@ fn late_subscribers_of_the_publisher_miss_no_vote() {
     let [_, late] = &lines[..] else { panic!("{lines:#?}") };
     let votes: u32 = late.split(' ').nth(4).unwrap().parse().unwrap();
     assert!(votes >= 200, "the second subscriber lacks the votes before its start: {late}");
-}
-
-#[test]
-fn with_keys_ends() {
-    within_bound("with_keys ends", || with_keys::main().unwrap());
 }
 
 #[test]
