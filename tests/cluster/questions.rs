@@ -274,6 +274,25 @@ fn call_absent_peer(server: &Server) -> Call {
 }
 
 #[test]
+fn a_call_that_fails_fast_waits_for_the_first_contact() {
+    let cluster = Cluster::new(2);
+    let (_one, server_one) = cluster.start(ONE);
+    let (caller, results) = server_one.asker().fail_fast().calls();
+    caller.start((), &[TWO], "pay 5", Duration::MAX);
+    let (two, server_two) = cluster.start(TWO);
+    server_two.asker().answer(&receive(&two), "paid").unwrap();
+    assert_eq!(results.recv_timeout(BOUND).unwrap().1.unwrap().msg, "paid");
+}
+
+#[test]
+fn a_call_fails_fast_once_its_peer_is_absent() {
+    let builder = Cluster::simulated(2).builder(ONE).heartbeat(Duration::from_millis(10));
+    let (_one, server_one) = start(builder.peer_timeout(Duration::from_millis(50)));
+    let error = server_one.asker().fail_fast().ask(TWO, "pay 5", BOUND).unwrap_err();
+    assert_matches!(error, NoAnswer::PeerGone { may_have_run: false, diagnosis: Some(_), .. });
+}
+
+#[test]
 fn an_error_says_that_the_peer_drains() {
     let [(_one, server_one), (_two, server_two)] = Cluster::simulated(2).start_all();
     server_two.drain(BOUND);

@@ -96,6 +96,7 @@ pub(super) struct Attempt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum OnAbsence {
     Wait,
+    /// The call waits only for a candidate that is [connecting](Route::is_connecting).
     Fail,
 }
 
@@ -188,6 +189,12 @@ impl Route {
     pub(super) fn target<'a>(&self, peers: &'a Peers) -> Option<(Pid, &'a Peer)> {
         let mut listed = self.candidates.iter().filter_map(|pid| Some((*pid, peers.get(pid)?)));
         listed.find(|(pid, peer)| peer.reader().is_some() && self.skipped(*pid, peer).is_none())
+    }
+
+    /// Returns whether a call without a target has a candidate whose link is being established.
+    pub(super) fn is_connecting(&self, peers: &Peers) -> bool {
+        let mut listed = self.candidates.iter().filter_map(|pid| Some((*pid, peers.get(pid)?)));
+        listed.any(|(pid, peer)| peer.is_ready_or_connecting() && self.skipped(pid, peer).is_none())
     }
 
     /// Returns the error for a call without a target, unless a candidate is worth waiting for.

@@ -22,15 +22,24 @@ const MAX_IN_OUTBOX: usize = MAX_UNDER_WAY;
 
 pub(super) type Peers = BTreeMap<Pid, Peer>;
 
+/// What the failure detector has last reported of a peer.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Status {
+    /// The peer has not been heard since it was added, but does not count as absent yet.
+    #[default]
+    Unknown,
+    Up(Incarnation),
+    Away,
+}
+
 #[derive(Default)]
 pub(super) struct Peer {
-    /// The peer's current process, or `None` if the peer is not up.
-    pub(super) incarnation: Option<Incarnation>,
+    pub(super) status: Status,
     /// Gets a new value each time that the peer comes up, even with the same process.
     pub(super) stay: u64,
     /// The process that is known to hear this one. Any other may stop without sending this server a
     /// last acknowledgement, so questions to it could not be repeated.
-    pub(super) acquainted: Option<Incarnation>,
+    pub(super) confirmed: Option<Incarnation>,
     /// The last process that has stopped reading. It may still be up, to send its last answers.
     pub(super) stopped: Option<Incarnation>,
     /// The last process that has closed its inbox without stopping.
@@ -44,8 +53,19 @@ pub(super) struct Peer {
 impl Peer {
     /// Returns the process that gets new questions, or `None` if they have to wait.
     pub(super) fn reader(&self) -> Option<Incarnation> {
-        let has_stopped_reading = [self.stopped, self.closed].contains(&self.incarnation);
-        self.incarnation.filter(|_| self.incarnation == self.acquainted && !has_stopped_reading)
+        self.open_process().filter(|process| self.confirmed == Some(*process))
+    }
+
+    /// Returns whether the peer takes questions, or may do so as soon as the link is established.
+    pub(super) fn is_ready_or_connecting(&self) -> bool {
+        self.status == Status::Unknown || self.open_process().is_some()
+    }
+
+    /// Returns the process that is up, unless it has stopped reading.
+    fn open_process(&self) -> Option<Incarnation> {
+        let Status::Up(process) = self.status else { return None };
+        let has_stopped_reading = [self.stopped, self.closed].contains(&Some(process));
+        (!has_stopped_reading).then_some(process)
     }
 
     /// Returns why a call should not wait for this peer, which has no reader. Returns `None` if the
@@ -55,14 +75,14 @@ impl Peer {
             return Some(NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false });
         }
         let is_closed =
-            self.closed.is_some() && self.closed == self.incarnation && self.closed != self.stopped;
+            self.closed.map(Status::Up) == Some(self.status) && self.closed != self.stopped;
         let reason = ReturnReason::InboxClosed;
         is_closed.then_some(NoAnswer::Returned { pid, reason, may_have_run: false })
     }
 
     /// Returns whether a process other than this one is up.
     pub(super) fn has_replaced(&self, process: Incarnation) -> bool {
-        self.incarnation.is_some_and(|current| current != process)
+        matches!(self.status, Status::Up(current) if current != process)
     }
 }
 

@@ -17,7 +17,7 @@ use super::call::{
 use super::deadline::QuestionId;
 #[cfg(test)]
 use super::inspect::Passed;
-use super::peer::{Admitted, Peer, Peers};
+use super::peer::{Admitted, Peer, Peers, Status};
 use super::refusal::{self, Meaning};
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
@@ -229,33 +229,33 @@ impl Table {
         self.review();
     }
 
-    /// Sets which process of the peer receives new questions. With `None`, new questions wait until
-    /// the peer is up. Questions that are already open stay open.
-    pub(crate) fn set_incarnation(&mut self, peer: Pid, incarnation: Option<Incarnation>) {
+    /// Records the process that receives new questions, once it is [confirmed](Peer::confirmed).
+    pub(crate) fn note_up(&mut self, pid: Pid, process: Incarnation) {
         let stay = self.take_serial();
-        if let Some(peer) = self.peers.get_mut(&peer) {
-            peer.incarnation = incarnation;
-            if incarnation.is_some() {
-                (peer.stay, peer.finished) = (stay, None);
-            }
-        }
+        let Some(peer) = self.peers.get_mut(&pid) else { return };
+        peer.status = Status::Up(process);
+        peer.stay = stay;
+        peer.finished = None;
         self.review();
     }
 
-    pub(crate) fn set_acquainted(&mut self, peer: Pid, process: Option<Incarnation>) {
-        if let Some(peer) = self.peers.get_mut(&peer) {
-            peer.acquainted = process;
-        }
+    /// Records that a peer gets no new questions. Those that are open stay open.
+    pub(crate) fn note_away(&mut self, pid: Pid) {
+        let Some(peer) = self.peers.get_mut(&pid) else { return };
+        peer.status = Status::Away;
+        self.review();
+    }
+
+    pub(crate) fn set_confirmed(&mut self, pid: Pid, process: Option<Incarnation>) {
+        let Some(peer) = self.peers.get_mut(&pid) else { return };
+        peer.confirmed = process;
         self.review();
     }
 
     /// Ends all open questions to a peer that is down, does not hear this server, or has restarted.
     pub(crate) fn note_gone(&mut self, peer: Pid) {
-        if let Some(peer) = self.peers.get_mut(&peer) {
-            peer.incarnation = None;
-        }
+        self.note_away(peer);
         self.give_up(peer, |_| true);
-        self.review();
     }
 
     /// Fails the open questions to a process that has finished, or has removed this server. No next
@@ -455,7 +455,11 @@ impl Table {
     /// Returns the error for a call without a target, unless it should wait for one.
     fn reason_not_to_wait(&self, id: CallId, call: &Call) -> Option<NoAnswer> {
         let error = call.route.error(id, self.own, &self.peers);
-        if error.is_some() || self.waits_for_peers && call.route.on_absence == OnAbsence::Wait {
+        let waits = match call.route.on_absence {
+            OnAbsence::Wait => true,
+            OnAbsence::Fail => call.route.is_connecting(&self.peers),
+        };
+        if error.is_some() || waits && self.waits_for_peers {
             return error;
         }
         let gone = |pid| NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false };

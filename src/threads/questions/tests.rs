@@ -48,8 +48,8 @@ impl Bench {
     }
 
     fn bring_up(&self, peer: Pid, process: Incarnation) {
-        self.table().set_incarnation(peer, Some(process));
-        self.table().set_acquainted(peer, Some(process));
+        self.table().note_up(peer, process);
+        self.table().set_confirmed(peer, Some(process));
     }
 
     fn start(
@@ -417,4 +417,31 @@ fn a_call_that_fails_fast_waits_for_a_place_but_not_behind_a_call_that_waits_for
     bench.table().note_gone(PEER);
     assert_eq!(error(&result), GONE_UNRUN);
     assert_eq!(bench.table().open_calls().len(), 1);
+}
+
+#[test]
+fn a_call_that_fails_fast_waits_for_a_new_peer_until_it_is_absent() {
+    let bench = Bench { on_absence: OnAbsence::Fail, ..Bench::new() };
+    let result = bench.ask(&[OTHER]);
+    assert!(result.is_empty());
+    bench.table().note_away(OTHER);
+    assert_matches!(error(&result), NoAnswer::PeerGone { pid: OTHER, may_have_run: false, .. });
+
+    bench.table().remove(OTHER);
+    bench.table().add(OTHER);
+    let _result = bench.ask(&[OTHER]);
+    bench.bring_up(OTHER, FIRST);
+    assert_eq!(bench.send_one().to, OTHER.into());
+}
+
+/// The application may call as soon as it sees `Event::Up`.
+#[test]
+fn a_call_that_fails_fast_waits_until_a_restarted_peer_confirms_that_it_hears_this_server() {
+    let bench = Bench { on_absence: OnAbsence::Fail, ..Bench::new() };
+    bench.table().note_gone(PEER);
+    bench.table().note_up(PEER, SECOND);
+    let _result = bench.ask(&[PEER]);
+    assert_eq!(bench.send(), []);
+    bench.table().set_confirmed(PEER, Some(SECOND));
+    assert_eq!(bench.send_one().bound_to, SECOND);
 }
