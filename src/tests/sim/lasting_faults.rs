@@ -88,6 +88,10 @@ impl Case {
             Ending::Panic => Some(LINGER),
             _ if self.drains && lacks_ordinary && is_heard => Some(DRAIN_TIMEOUT),
             _ if self.drains && lacks_ordinary => Some(detection_time + LINGER),
+            // The drain goes on for a heartbeat, and only then is the last acknowledgement due.
+            Ending::Drop | Ending::Shutdown if self.drains && self.trouble == Trouble::Deaf => {
+                Some(HEARTBEAT + LINGER)
+            }
             Ending::Drop | Ending::Shutdown => Some(LINGER),
             // The inbox stays open for a peer that may still send.
             Ending::Leave if is_heard || self.trouble.restarts() => None,
@@ -227,7 +231,7 @@ fn each_ending_keeps_its_limit_over_one_way_links() {
 }
 
 #[test]
-fn a_drained_server_waits_only_the_linger_time_to_say_goodbye_to_a_peer_that_does_not_hear_it() {
+fn a_goodbye_to_a_peer_that_does_not_hear_it_does_not_use_up_the_drain() {
     let traffic = Traffic { ordinary: 0, heartbeats: 0 };
     let case = Case { trouble: Trouble::Deaf, traffic, drains: true, ending: Ending::Shutdown };
     run_seeds(seeds() / 20, |seed| case.check(seed));

@@ -179,7 +179,7 @@ fn a_suspension_does_not_use_up_the_time_for_handling_the_inbox() {
 }
 
 #[test]
-fn heartbeats_to_a_stuck_peer_cost_a_stop_only_the_linger_time() {
+fn heartbeats_to_a_stuck_peer_cost_a_stop_only_one_interval() {
     with_quiet_servers(|world| {
         let sender = world.process(ONE).id;
         world.process(ONE).app.never_waits = true;
@@ -192,7 +192,7 @@ fn heartbeats_to_a_stuck_peer_cost_a_stop_only_the_linger_time() {
         // An inbox that is full by bytes still takes an envelope now and then, which is progress.
         while !has_ended(world, ONE) {
             let pending = world.audit.pending(sender, TWO);
-            world.run_for(LINGER + HEARTBEAT);
+            world.run_for(HEARTBEAT * 2);
             assert!(has_ended(world, ONE) || world.audit.pending(sender, TWO) < pending);
         }
     });

@@ -10,7 +10,7 @@ use super::state::Process;
 use crate::link::{Availability, Outgoing};
 use crate::tests::sim::audit::Awaited;
 use crate::tests::sim::context::Context;
-use crate::tests::sim::plan::LINGER;
+use crate::tests::sim::plan::{HEARTBEAT, LINGER};
 use crate::threads::ending::Ending;
 use crate::threads::output::{Acknowledged, Output};
 use crate::time::Time;
@@ -137,15 +137,22 @@ impl Process {
         if !is_awaited {
             return;
         }
-        promise(is_long_ago(began_at), "every ending waits for the linger time");
+        let lacks_important = sent.has_pending_among(usize::MAX, Awaited::OrdinaryAndResponses);
+        // Only the link knows of the acknowledgements that cover a part of a payload.
+        let progressed_at = self.world_time(peer.progressed_at());
+        let is_stuck_for = |time| {
+            self.pauses.awake(began_at.max(waits.acknowledged_at), now) >= time
+                && now >= progressed_at + time
+        };
+        if self.is_graceful() && !finishes && lacks_messages && !lacks_important {
+            return promise(is_stuck_for(HEARTBEAT), "a stop waits for `or_return` while it moves");
+        }
+        promise(is_long_ago(began_at), "every other ending waits for the linger time");
         if finishes || self.is_graceful() {
-            let lacks_important = sent.has_pending_among(usize::MAX, Awaited::OrdinaryAndResponses);
             promise(!lacks_important, "`finish` and a drain wait however slowly a peer reads");
         }
         if finishes || self.is_graceful() || ending == Ending::Drop {
-            // Only the link knows of the acknowledgements that cover a part of a payload.
-            let progressed_at = self.world_time(peer.progressed_at());
-            let is_stuck = is_long_ago(waits.acknowledged_at) && now >= progressed_at + LINGER;
+            let is_stuck = is_stuck_for(LINGER);
             promise(is_stuck, "only `shutdown` and a panic give up on a peer that acknowledges");
         }
     }
