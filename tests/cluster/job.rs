@@ -4,7 +4,7 @@ use std::sync::Barrier;
 use std::time::Duration;
 use std::{io, panic, thread};
 
-use harness::{poll, within_bound};
+use harness::{Unprintable, poll, within_bound};
 use raft_cluster::{BoxError, Bytes, Config, Envelope, Job, JobError, Mailbox, Pid};
 
 use crate::log::{await_warning, subscribe};
@@ -195,6 +195,18 @@ fn a_panic_continues_after_the_peers_were_told() {
     });
     assert_all_name(&[results.pop().unwrap().unwrap()], ONE, "server 1 panicked: bug 1");
     assert_eq!(results.pop().unwrap().unwrap_err().downcast_ref::<String>().unwrap(), "bug 1");
+}
+
+#[test]
+fn an_error_whose_display_panics_counts_as_a_panic() {
+    let mut results = on_all(Cluster::simulated(2), |cluster, pid| {
+        let job = job(cluster, pid, [ONE]);
+        let fail =
+            |mailbox| if pid == ONE { Err(Unprintable.into()) } else { Ok(read_all(mailbox)) };
+        panic::catch_unwind(panic::AssertUnwindSafe(|| job.run(fail)))
+    });
+    assert_all_name(&[results.pop().unwrap().unwrap()], ONE, "server 1 panicked: on purpose");
+    assert!(results.pop().unwrap().is_err());
 }
 
 #[test]

@@ -31,6 +31,7 @@ impl Write for Log {
 
 /// Sends the log of all servers that this thread starts to a channel.
 pub fn subscribe() -> (tracing::subscriber::DefaultGuard, Receiver<Vec<u8>>) {
+    harness::keep_log_enabled();
     let (log, lines) = unbounded();
     let subscriber = tracing_subscriber::fmt().json().flatten_event(true);
     let subscriber = subscriber.with_max_level(Level::TRACE).with_writer(move || Log(log.clone()));

@@ -1,12 +1,11 @@
 //! Services on threads of the test, over the network of the feature `testing`.
 
-use std::error::Error;
 use std::sync::{Arc, Barrier, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use std::{assert_matches, fmt, io};
+use std::{assert_matches, io};
 
-use harness::{BOUND, wait_until, within_bound};
+use harness::{BOUND, Unprintable, keep_log_enabled, wait_until, within_bound};
 use raft_cluster::crossbeam_channel::{bounded, unbounded};
 use raft_cluster::testing::Network;
 use raft_cluster::{
@@ -95,6 +94,7 @@ impl Running {
         service: Service<'static>,
         work: impl FnOnce(Scope) -> Result<(), BoxError> + Send + 'static,
     ) -> (Self, Receiver<Value>) {
+        keep_log_enabled();
         let (writer, lines) = unbounded();
         let subscriber = tracing_subscriber::fmt().json().flatten_event(true);
         let subscriber =
@@ -345,17 +345,6 @@ fn a_panic_of_the_closure_is_resumed_after_the_stop() {
 
 #[test]
 fn an_error_whose_display_panics_counts_as_a_panic() {
-    #[derive(Debug)]
-    struct Unprintable;
-
-    impl fmt::Display for Unprintable {
-        fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
-            panic!("on purpose")
-        }
-    }
-
-    impl Error for Unprintable {}
-
     let stage = Stage::new();
     let running = Running::start(stage.service(), |_| Err(Unprintable.into()));
     within_bound("the service ends", || running.0.join().unwrap_err());

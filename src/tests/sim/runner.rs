@@ -6,7 +6,6 @@ use std::sync::LazyLock;
 
 pub(super) use harness::seeds::run_seeds;
 use harness::seeds::{is_traced, seed_count};
-use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, Level};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
@@ -31,9 +30,6 @@ pub(super) fn capture_warnings<T>(act: impl FnOnce() -> T) -> T {
         let warnings = Targets::new().with_target("raft_cluster::server", Level::WARN);
         Dispatch::new(tracing_subscriber::registry().with(warnings))
     });
-    // While only one subscriber exists, `tracing` disables a log statement for all threads if the
-    // first thread to reach it has no subscriber.
-    static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
-    LazyLock::force(&SECOND);
+    harness::keep_log_enabled();
     tracing::dispatcher::with_default(&SINK, act)
 }
