@@ -13,6 +13,7 @@ const LINES_PER_PERIOD: u64 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// A throttled line is cut to this many characters, because an error can quote a whole message.
+/// With up to four bytes for each, the line still fits into one write to a pipe.
 const MAX_LINE: usize = 1_000;
 
 #[derive(Clone)]
@@ -92,8 +93,8 @@ impl Throttle {
         if period.lines > LINES_PER_PERIOD {
             return None;
         }
-        let line: String = line.to_string().chars().take(MAX_LINE).collect();
-        let line = escape_control(&line);
+        // The first cut only saves the time for escaping a huge text.
+        let line = cut(&escape_control(&cut(&line.to_string())));
         Some(if left_out > 0 {
             format!("{line} (after {left_out} such lines that were left out)")
         } else if period.lines == LINES_PER_PERIOD {
@@ -102,6 +103,10 @@ impl Throttle {
             line
         })
     }
+}
+
+fn cut(line: &str) -> String {
+    line.chars().take(MAX_LINE).collect()
 }
 
 #[cfg(test)]
@@ -126,6 +131,7 @@ mod tests {
     fn a_line_is_cut_and_cannot_forge_another() {
         let throttle = Throttle::default();
         assert_eq!(throttle.admit("ä".repeat(1_000_000)).unwrap(), "ä".repeat(MAX_LINE));
+        assert_eq!(throttle.admit("\x1b".repeat(1_000)).unwrap().len(), MAX_LINE);
         assert_eq!(throttle.admit("a\nb").unwrap(), r"a\nb");
     }
 }

@@ -4,14 +4,11 @@ use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
-use std::thread;
-use std::time::Duration;
 
 use crate::service::error::{Failure, ServiceError};
 use crate::service::inbox::Inbox;
 use crate::service::latch::Latch;
 use crate::service::log::{Log, Throttle};
-use crate::service::spawner::Spawner;
 use crate::service::stop::Stop;
 use crate::service::tasks::{Task, Tasks};
 use crate::text::with_causes;
@@ -97,15 +94,8 @@ impl Shared {
     /// Ends the drained server, and returns the result of `run`.
     pub(super) fn shut_down(self) -> Result<(), ServiceError> {
         self.inbox.abandon();
-        let ended = Latch::default();
-        let ending = thread::scope(|threads| {
-            if let Ok(thread) = threads.start_thread("service-stop") {
-                thread.run(|| name_awaited_peers(&self.monitor, &self.log, &ended));
-            }
-            let ending = self.server.shutdown();
-            ended.open();
-            ending
-        });
+        let ending =
+            self.server.shutdown_noting_delay(|| log_awaited_peers(&self.monitor, &self.log));
 
         let failures = self.failures.into_inner().unwrap_or_else(PoisonError::into_inner);
         let mut parts = Vec::new();
@@ -141,11 +131,7 @@ impl Shared {
     }
 }
 
-/// Logs the peers that have not acknowledged everything, unless the server ends soon.
-fn name_awaited_peers(monitor: &Monitor, log: &Log, ended: &Latch) {
-    if ended.opens_within(Duration::from_secs(2)) {
-        return;
-    }
+fn log_awaited_peers(monitor: &Monitor, log: &Log) {
     for peer in monitor.stats().peers.iter().filter(|peer| peer.oldest_unacknowledged.is_some()) {
         log.stopping(&format!("stopping; waiting for peer {} to take the last messages", peer.pid));
     }
