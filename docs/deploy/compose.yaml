@@ -7,7 +7,7 @@ services:
     volumes: ["./config:/etc/orders:ro"]
     read_only: true  # a program that writes files needs a volume for them
     restart: unless-stopped
-    stop_grace_period: 10s  # the default, which allows a drain of 8 s
+    stop_grace_period: 10s  # allows a stop of 8 s; the default can be shorter
   orders-2:
     <<: *server
     command: ["--pid", "2"]
