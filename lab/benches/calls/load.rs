@@ -5,11 +5,9 @@ use std::time::{Duration, Instant};
 use std::{hint, thread};
 
 use anyhow::Result;
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// All calls share this buffer.
-pub const REQUEST: Bytes = Bytes::from_static(&[7; 64]);
+use crate::payload::Payload;
 
 /// The callers start during this time, and their calls do not count yet.
 const WARM_UP: Duration = Duration::from_millis(150);
@@ -18,6 +16,7 @@ const WARM_UP: Duration = Duration::from_millis(150);
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Load {
     pub callers: usize,
+    pub payload: Payload,
     /// How many other threads compute meanwhile, for each core.
     pub busy_threads_per_core: usize,
     pub duration: Duration,
@@ -68,9 +67,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Checks and counts a response. Returns the total once the time is up.
-    pub fn record(&mut self, response: &[u8]) -> Option<u32> {
-        assert_eq!(response, REQUEST);
+    /// Counts a response. Returns the total once the time is up.
+    pub fn record(&mut self) -> Option<u32> {
         let now = Instant::now();
         if self.measured.contains(&now) {
             self.calls += 1;

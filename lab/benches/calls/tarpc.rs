@@ -12,6 +12,7 @@ use tarpc::tokio_serde::formats::Bincode;
 use tarpc::{client, server};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::payload::Payload;
 use crate::rival::Rival;
 
 /// The capacity of tarpc's queues. The default of 100 would make some of 256 callers wait.
@@ -23,22 +24,25 @@ pub trait Echo {
 }
 
 #[derive(Clone)]
-struct Service;
+struct Service(Payload);
 
 impl Echo for Service {
     async fn echo(self, _: Context, request: Bytes) -> Bytes {
-        request
+        self.0.respond(request)
     }
 }
 
 impl Rival for EchoClient {
-    async fn serve(listener: TcpListener) -> Result<()> {
+    async fn serve(listener: TcpListener, payload: Payload) -> Result<()> {
         let (socket, _) = listener.accept().await?;
         socket.set_nodelay(true)?;
         let config = server::Config { pending_response_buffer: QUEUE_CAPACITY };
         let channel = config.channel(Transport::from((socket, Bincode::default())));
         // The handlers run within this task, which saves a new task for each request.
-        channel.execute(Service.serve()).for_each_concurrent(None, |handler| handler).await;
+        channel
+            .execute(Service(payload).serve())
+            .for_each_concurrent(None, |handler| handler)
+            .await;
         Ok(())
     }
 

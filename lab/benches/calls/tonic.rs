@@ -14,19 +14,35 @@ use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status, client, server};
 use tower::service_fn;
 
+use crate::payload::Payload;
 use crate::rival::Rival;
+
+/// The windows of HTTP/2, in bytes. With the defaults, large calls would wait for flow control.
+const WINDOW: u32 = 64 << 20;
+
+/// The largest frame of HTTP/2, in bytes. The default of 16 KiB would split large calls.
+const MAX_FRAME: u32 = 2 << 20;
 
 #[derive(Clone)]
 pub struct Client(client::Grpc<Channel>);
 
 impl Rival for Client {
-    async fn serve(listener: TcpListener) -> Result<()> {
+    async fn serve(listener: TcpListener, payload: Payload) -> Result<()> {
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        Ok(Server::builder().serve_with_incoming(service_fn(handle), incoming).await?)
+        let server = Server::builder()
+            .initial_stream_window_size(WINDOW)
+            .initial_connection_window_size(WINDOW)
+            .max_frame_size(MAX_FRAME);
+        let service = service_fn(move |request| handle(request, payload));
+        Ok(server.serve_with_incoming(service, incoming).await?)
     }
 
     async fn connect(address: SocketAddr) -> Result<Self> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?.tcp_nodelay(true);
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?
+            .tcp_nodelay(true)
+            .initial_stream_window_size(WINDOW)
+            .initial_connection_window_size(WINDOW)
+            .max_frame_size(MAX_FRAME);
         Ok(Self(client::Grpc::new(endpoint.connect().await?)))
     }
 
@@ -38,12 +54,14 @@ impl Rival for Client {
     }
 }
 
-async fn handle(request: http::Request<Body>) -> Result<http::Response<Body>, Infallible> {
-    Ok(server::Grpc::new(RawBytes).unary(service_fn(echo), request).await)
-}
-
-async fn echo(request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
-    Ok(Response::new(request.into_inner()))
+async fn handle(
+    request: http::Request<Body>,
+    payload: Payload,
+) -> Result<http::Response<Body>, Infallible> {
+    let echo = service_fn(|request: Request<Bytes>| async move {
+        Ok(Response::new(payload.respond(request.into_inner())))
+    });
+    Ok(server::Grpc::new(RawBytes).unary(echo, request).await)
 }
 
 /// A codec that passes bytes on unchanged.
