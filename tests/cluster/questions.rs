@@ -3,6 +3,7 @@
 
 mod backpressure;
 mod caller;
+mod quorum;
 mod refusals;
 
 use std::assert_matches;

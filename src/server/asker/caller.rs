@@ -23,35 +23,15 @@ impl Asker {
     /// [`Results`]. Each result comes with the key of its call, which can have any type.
     ///
     /// This function asks all replicas at once, and returns as soon as a majority has answered, or
-    /// no longer can:
+    /// no longer can. It waits for replicas that are down, unless you pass an asker that
+    /// [fails fast](Self::fail_fast):
     ///
     /// ```
     /// use std::thread;
     /// use std::time::Duration;
     /// use raft_cluster::{Asker, Config, Envelope, Pid, Server};
     ///
-    /// fn ask_quorum(asker: &Asker, replicas: &[Pid], msg: &'static str) -> Option<Vec<Envelope>> {
-    ///     let (caller, results) = asker.calls();
-    ///     for &replica in replicas {
-    ///         caller.start(replica, &[replica], msg, Duration::from_secs(30));
-    ///     }
-    ///
-    ///     let majority = replicas.len() / 2 + 1;
-    ///     let mut possible = replicas.len();
-    ///     let mut answers = Vec::new();
-    ///     while answers.len() < majority && possible >= majority {
-    ///         match results.recv().ok()? {
-    ///             (_, Ok(answer)) => answers.push(answer),
-    ///             (replica, Err(error)) => {
-    ///                 eprintln!("replica {replica} does not count: {error}");
-    ///                 possible -= 1;
-    ///             }
-    ///         }
-    ///     }
-    ///     results.detach(); // or a slow replica might never get the question
-    ///     (answers.len() == majority).then_some(answers)
-    /// }
-    ///
+    #[doc = include_str!("quorum.rs")]
     /// // Of the three replicas, only servers 3 and 4 run.
     /// let config = Config::local(4);
     /// let replicas = [Pid::new(2), Pid::new(3), Pid::new(4)];
@@ -102,7 +82,7 @@ impl<K: Send + 'static> Caller<K> {
     /// Starts a call that works like [`Asker::ask_any`]. This never blocks. The call's one result
     /// arrives in the [`Results`], together with `key`.
     ///
-    /// The callers of a server have at most 256 questions under way to each peer, so that the peer
+    /// The callers of a server have at most 256 questions in flight to each peer, so that the peer
     /// has space for their answers. Large answers to calls that have just timed out, or to this
     /// server's previous process, can still take some of that space.
     ///
@@ -161,7 +141,7 @@ impl<K> fmt::Debug for Caller<K> {
 ///
 /// Dropping this value and its clones abandons the calls, unless you [`detach`](Self::detach) them. A
 /// question that has not left its outbox is then never sent, and `start` does nothing. Any other may
-/// still run, and counts as under way until it is answered or times out. The key of a call that ends
+/// still run, and counts as in flight until it is answered or times out. The key of a call that ends
 /// at that very moment is dropped on a thread of the server, so its destructor must neither block
 /// nor panic.
 #[must_use = "dropping the results abandons the calls"]
@@ -174,7 +154,14 @@ pub struct Results<K> {
 
 impl<K: Copy> Results<K> {
     /// Drops this value, but lets the caller's calls go on until they end or time out, also those
-    /// that it starts later. Each keeps its message until then.
+    /// that it starts later.
+    ///
+    /// Nothing limits the number of such calls, and each keeps its message. Beside a dead replica,
+    /// 1,000 calls per second of 1 KiB with a timeout of 30 s hold over 30 MB, and the replica gets
+    /// that backlog when it returns. To avoid both, [fail fast](Asker::fail_fast).
+    ///
+    /// The end of the server still ends the calls: neither [`shutdown`](crate::Server::shutdown) nor
+    /// [`finish`](crate::Server::finish) waits for them, so a slow replica can miss the last ones.
     ///
     /// The keys must be `Copy`, because a thread of the server drops them, and cannot risk a
     /// destructor that blocks or panics.
