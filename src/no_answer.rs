@@ -49,7 +49,7 @@ pub enum NoAnswer {
     ///   [`Asker::answer`](crate::Asker::answer) or [`Envelope::reply`](crate::Envelope::reply) instead.
     /// - It forwards the question. A forwarded question becomes an ordinary message, so the next
     ///   server cannot answer it.
-    #[error("there was no answer from peer {pid} in time{}{}", because(.diagnosis.as_ref()), self.hint())]
+    #[error("{}", describe_timeout(*.pid, .diagnosis.as_ref(), *.may_have_run))]
     #[non_exhaustive]
     TimedOut {
         /// The pid that was asked.
@@ -142,11 +142,27 @@ impl NoAnswer {
         }
     }
 
-    /// Explains a timeout for which the peer may not be to blame.
-    fn hint(&self) -> &'static str {
-        let Self::TimedOut { diagnosis: None, may_have_run: false, .. } = self else { return "" };
-        "; the question has not run, because it was declined, or had not left this server, whose \
-         callers have at most 256 under way to a peer"
+    /// Replaces the diagnosis of the peer that this error names, if `find` has one.
+    pub(crate) fn diagnose(&mut self, find: impl FnOnce(Pid) -> Option<Diagnosis>) {
+        if let Self::TimedOut { pid, diagnosis, .. } | Self::PeerGone { pid, diagnosis, .. } = self
+            && let Some(found) = find(*pid)
+        {
+            *diagnosis = Some(found);
+        }
+    }
+}
+
+/// Blames the peer for a missing answer only if it may have received the question.
+fn describe_timeout(pid: Pid, diagnosis: Option<&Diagnosis>, may_have_run: bool) -> String {
+    match diagnosis {
+        _ if may_have_run => {
+            format!("there was no answer from peer {pid} in time{}", because(diagnosis))
+        }
+        Some(diagnosis) => format!("the call timed out before peer {pid} took it; {diagnosis}"),
+        None => format!(
+            "the call timed out before it was sent to peer {pid}; a call waits while the peer is \
+             slow to read earlier questions, or while `Caller`s have 256 of them open"
+        ),
     }
 }
 
@@ -156,9 +172,9 @@ mod tests {
     use crate::tests::fixtures::PEER;
 
     #[test]
-    fn a_timeout_without_a_diagnosis_names_the_peer_and_says_if_the_question_has_not_run() {
+    fn a_timeout_without_a_diagnosis_names_the_peer_and_says_if_the_question_was_not_sent() {
         let error = |may_have_run| NoAnswer::TimedOut { pid: PEER, diagnosis: None, may_have_run };
         assert_eq!(error(true).to_string(), "there was no answer from peer 2 in time");
-        assert!(error(false).to_string().contains("in time; the question has not run, because"));
+        assert!(error(false).to_string().starts_with("the call timed out before it was sent"));
     }
 }

@@ -10,7 +10,7 @@ use crate::threads::answering::Answering;
 use crate::threads::counters::{Counters, PeerCounters};
 use crate::threads::events::{EventChannel, EventSink, Quota};
 use crate::threads::flush::FinalResults;
-use crate::threads::questions::Questions;
+use crate::threads::questions::{CallLimits, Questions};
 use crate::threads::rejections::RejectionReporter;
 
 /// The validated options of a server.
@@ -21,6 +21,7 @@ pub(crate) struct ServerOptions {
     pub(crate) cluster: ClusterId,
     pub(crate) incarnation: IncarnationNumber,
     pub(crate) limits: Limits,
+    pub(crate) call_limits: CallLimits,
     pub(crate) outbox_capacity: usize,
     pub(crate) inbox_capacity: usize,
     pub(crate) idle_timeout: Option<Duration>,

@@ -269,7 +269,7 @@ fn call_absent_peer(server: &Server) -> Call {
     let call = Call::start(server, TWO, "are you there?");
     let error = server.asker().ask(TWO, "impatient", Duration::from_millis(20)).unwrap_err();
     assert_matches!(error, NoAnswer::TimedOut { pid: TWO, may_have_run: false, .. });
-    let beginning = "there was no answer from peer 2 in time; peer 2 at ";
+    let beginning = "the call timed out before peer 2 took it; peer 2 at ";
     assert!(error.to_string().starts_with(beginning), "{error}");
     call
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::deadline::{Deadline, QuestionId};
 use super::peer::{Peer, Peers};
+use crate::diagnosis::Condition;
 use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, Role};
 use crate::no_answer::NoAnswer;
@@ -32,21 +33,35 @@ pub(crate) struct CallId {
     pub(super) serial: u64,
 }
 
-/// The order in which calls go on: oldest first, but those of `ask` before those of sets, because
-/// the limit of a peer does not hold them.
+/// The order in which waiting calls send their questions: oldest first, but those of `ask` before
+/// those of sets, because only sets have a limit on their questions in flight.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Turn {
-    pub(super) is_limited: bool,
+pub(super) struct Priority {
+    pub(super) has_set: bool,
     serial: u64,
-    pub(super) call: CallId,
+    set: SetId,
 }
 
-impl Turn {
-    pub(super) fn of(call: CallId) -> Self {
-        Self { is_limited: call.set != SetId::NONE, serial: call.serial, call }
+impl Priority {
+    pub(super) const FIRST: Self = Self { has_set: false, serial: 0, set: SetId::NONE };
+
+    pub(super) fn of(CallId { set, serial }: CallId) -> Self {
+        Self { has_set: set != SetId::NONE, serial, set }
+    }
+
+    pub(super) fn call(self) -> CallId {
+        CallId { set: self.set, serial: self.serial }
     }
 }
 
+/// An open call. It can end in either of its two states:
+///
+/// ```text
+///              a candidate is ready, and has capacity
+///   waiting ───────────────────────────────────────────► in flight
+///           ◄───────────────────────────────────────────
+///            the question has provably not run, and never will
+/// ```
 pub(super) struct Call {
     pub(super) route: Route,
     pub(super) msg: Bytes,
@@ -54,31 +69,12 @@ pub(super) struct Call {
     pub(super) times_out_at: Time,
     /// The same time, as the questions carry it.
     deadline: Deadline,
-    pub(super) state: State,
+    /// The question in flight, or `None` while the call waits in the backlog.
+    pub(super) attempt: Option<Attempt>,
     /// The peer that was asked last.
     asked: Option<Pid>,
     /// `None` once the call is abandoned.
     pub(super) on_result: Option<OnResult>,
-}
-
-/// Where an open call stands.
-///
-/// ```text
-///              a candidate reads questions          there is space
-///   Waiting ◄───────────────────────────────► Held ────────────────► UnderWay
-///      ▲                                                                │
-///      └────────────────────────────────────────────────────────────────┘
-///                 the question has provably not run, and never will
-/// ```
-///
-/// A call can end in each of these states.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum State {
-    Waiting,
-    /// The call leads its line, and queues for this peer. It can still turn to another.
-    Held(Pid),
-    /// The question has been put into its outbox.
-    UnderWay(Attempt),
 }
 
 /// A question to one process.
@@ -100,7 +96,7 @@ pub(crate) enum OnAbsence {
     Fail,
 }
 
-/// Whom a call may ask. Calls with equal routes choose alike, so they wait in one line.
+/// Whom a call may ask. Calls with equal routes choose alike, so they wait in one queue.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Route {
     /// In the order of preference.
@@ -108,7 +104,7 @@ pub(super) struct Route {
     /// At most one process of each candidate, latest last.
     skipped: Vec<Skipped>,
     pub(super) on_absence: OnAbsence,
-    /// Gives `ask` lines of its own, so that the first call of each line is also its oldest.
+    /// Gives `ask` queues of its own, so that the head of each queue is also its oldest.
     has_set: bool,
 }
 
@@ -120,8 +116,8 @@ struct Skipped {
     /// The error for the case that no other candidate is left. `None` if it has declined the
     /// question. It is then never asked again, but its successor is worth waiting for.
     error: Option<NoAnswer>,
-    /// An error may be a matter of the link, so it holds only for this [`Peer::stay`].
-    stay: u64,
+    /// An error may be a matter of the link, so it holds only for this [`Peer::session`].
+    session: u64,
 }
 
 impl Call {
@@ -137,7 +133,7 @@ impl Call {
             msg,
             times_out_at: now + timeout.min(FOREVER),
             deadline: Deadline::after(timeout, now),
-            state: State::Waiting,
+            attempt: None,
             asked: None,
             on_result: Some(on_result),
         }
@@ -147,29 +143,22 @@ impl Call {
     pub(super) fn begin(&mut self, attempt: Attempt) -> Envelope {
         self.route.skipped.retain(|skipped| skipped.peer != attempt.peer);
         self.asked = Some(attempt.peer);
-        self.state = State::UnderWay(attempt);
+        self.attempt = Some(attempt);
         let id = QuestionId { number: attempt.number, deadline: self.deadline };
         let message = Envelope::to(attempt.peer, self.msg.clone()).with_id(id.to_msg_id());
         Envelope { role: Role::QUESTION, ..message.for_incarnation(attempt.process) }
     }
 
-    pub(super) fn attempt(&self) -> Option<Attempt> {
-        match self.state {
-            State::UnderWay(attempt) => Some(attempt),
-            State::Waiting | State::Held(_) => None,
-        }
-    }
-
     /// Returns the peer that an error names: the one that has the question or is to get it, or else
     /// the one that was asked last, or else the preferred one.
     pub(super) fn awaited_peer(&self, peers: &Peers) -> Option<Pid> {
-        let target = self.route.target(peers).filter(|_| self.attempt().is_none());
+        let target = self.route.target(peers).filter(|_| self.attempt.is_none());
         let preferred = || self.route.candidates.iter().find(|pid| peers.contains_key(pid));
-        target.map(|(pid, _)| pid).or(self.asked).or_else(|| preferred().copied())
+        target.or(self.asked).or_else(|| preferred().copied())
     }
 
     pub(super) fn may_have_run(&self) -> bool {
-        self.attempt().is_some_and(|attempt| attempt.may_have_run)
+        self.attempt.is_some_and(|attempt| attempt.may_have_run)
     }
 
     pub(super) fn conclude(self, result: CallResult) {
@@ -185,16 +174,20 @@ impl Route {
         Self { candidates: candidates.into(), skipped: Vec::new(), on_absence, has_set }
     }
 
-    /// Returns the first candidate whose process reads questions, and was not skipped.
-    pub(super) fn target<'a>(&self, peers: &'a Peers) -> Option<(Pid, &'a Peer)> {
-        let mut listed = self.candidates.iter().filter_map(|pid| Some((*pid, peers.get(pid)?)));
-        listed.find(|(pid, peer)| peer.reader().is_some() && self.skipped(*pid, peer).is_none())
+    /// Returns the first candidate that is ready for questions, and was not skipped.
+    pub(super) fn target(&self, peers: &Peers) -> Option<Pid> {
+        self.find(peers, |peer| peer.ready_process().is_some())
     }
 
     /// Returns whether a call without a target has a candidate whose link is being established.
     pub(super) fn is_connecting(&self, peers: &Peers) -> bool {
-        let mut listed = self.candidates.iter().filter_map(|pid| Some((*pid, peers.get(pid)?)));
-        listed.any(|(pid, peer)| peer.is_ready_or_connecting() && self.skipped(pid, peer).is_none())
+        self.find(peers, Peer::is_ready_or_connecting).is_some()
+    }
+
+    fn find(&self, peers: &Peers, is_wanted: impl Fn(&Peer) -> bool) -> Option<Pid> {
+        self.candidates.iter().copied().find(|pid| {
+            peers.get(pid).is_some_and(|peer| is_wanted(peer) && self.skipped(*pid, peer).is_none())
+        })
     }
 
     /// Returns the error for a call without a target, unless a candidate is worth waiting for.
@@ -210,13 +203,20 @@ impl Route {
         last_error.or(first_error).or_else(|| Some(NoAnswer::none_listed(own, &self.candidates)))
     }
 
-    pub(super) fn skip(&mut self, attempt: Attempt, error: Option<NoAnswer>, stay: u64) {
-        self.skipped.push(Skipped { peer: attempt.peer, process: attempt.process, error, stay });
+    /// Returns why a peer does not take the question, as far as the table of calls knows.
+    pub(super) fn condition(&self, pid: Pid, peers: &Peers) -> Option<Condition> {
+        let peer = peers.get(&pid)?;
+        let has_declined = self.skipped(pid, peer).is_some_and(|skipped| skipped.error.is_none());
+        peer.condition().or(has_declined.then_some(Condition::Declined))
+    }
+
+    pub(super) fn skip(&mut self, attempt: Attempt, error: Option<NoAnswer>, session: u64) {
+        self.skipped.push(Skipped { peer: attempt.peer, process: attempt.process, error, session });
     }
 
     fn skipped(&self, pid: Pid, peer: &Peer) -> Option<&Skipped> {
         let skipped = self.skipped.iter().find(|skipped| skipped.peer == pid)?;
-        let is_forgiven = skipped.error.is_some() && skipped.stay != peer.stay;
+        let is_forgiven = skipped.error.is_some() && skipped.session != peer.session;
         (!is_forgiven && !peer.has_replaced(skipped.process)).then_some(skipped)
     }
 }

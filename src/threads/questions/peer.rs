@@ -1,24 +1,17 @@
 //! What the table of calls knows about one peer: which process reads questions, and the questions
 //! that are open.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 
 use crossbeam_channel::Sender;
 
-use super::call::{CallId, SetId, Turn};
+use super::call::{CallId, Priority, SetId};
+use crate::diagnosis::Condition;
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::no_answer::NoAnswer;
-
-/// How many questions of sets may be under way to one peer. The peer has space for this many
-/// answers, however large they are. Calls of `ask` do not count, because threads limit their number.
-pub(super) const MAX_UNDER_WAY: usize = 256;
-
-/// How many questions to one peer may wait in the outbox. A question keeps its place and its message
-/// there even if its call has ended. With fewer, calls would wait in line below their limit.
-const MAX_IN_OUTBOX: usize = MAX_UNDER_WAY;
 
 pub(super) type Peers = BTreeMap<Pid, Peer>;
 
@@ -30,13 +23,15 @@ pub(super) enum Status {
     Unknown,
     Up(Incarnation),
     Away,
+    /// The peer has finished, so it sends no more answers.
+    Finished,
 }
 
 #[derive(Default)]
 pub(super) struct Peer {
     pub(super) status: Status,
     /// Gets a new value each time that the peer comes up, even with the same process.
-    pub(super) stay: u64,
+    pub(super) session: u64,
     /// The process that is known to hear this one. Any other may stop without sending this server a
     /// last acknowledgement, so questions to it could not be repeated.
     pub(super) confirmed: Option<Incarnation>,
@@ -46,13 +41,13 @@ pub(super) struct Peer {
     pub(super) closed: Option<Incarnation>,
     /// The process that has done so or has left for good, unless one has come up since. No successor
     /// is expected, so the calls up to this serial number do not wait for one.
-    pub(super) finished: Option<(Incarnation, u64)>,
-    pub(super) open: OpenQuestions,
+    pub(super) last_process: Option<(Incarnation, u64)>,
+    pub(super) in_flight: InFlight,
 }
 
 impl Peer {
     /// Returns the process that gets new questions, or `None` if they have to wait.
-    pub(super) fn reader(&self) -> Option<Incarnation> {
+    pub(super) fn ready_process(&self) -> Option<Incarnation> {
         self.open_process().filter(|process| self.confirmed == Some(*process))
     }
 
@@ -68,10 +63,10 @@ impl Peer {
         (!has_stopped_reading).then_some(process)
     }
 
-    /// Returns why a call should not wait for this peer, which has no reader. Returns `None` if the
+    /// Returns why a call should not wait for this peer, which is not ready. Returns `None` if the
     /// peer is merely away.
     pub(super) fn error_for(&self, pid: Pid, call: CallId) -> Option<NoAnswer> {
-        if self.finished.is_some_and(|(_, serial)| call.serial <= serial) {
+        if self.last_process.is_some_and(|(_, serial)| call.serial <= serial) {
             return Some(NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false });
         }
         let is_closed =
@@ -80,23 +75,47 @@ impl Peer {
         is_closed.then_some(NoAnswer::Returned { pid, reason, may_have_run: false })
     }
 
+    /// Returns why the peer takes no questions, although it may still take other messages.
+    pub(super) fn condition(&self) -> Option<Condition> {
+        match self.status {
+            Status::Finished => Some(Condition::CannotAnswer),
+            Status::Up(process) if self.stopped == Some(process) => Some(Condition::Draining),
+            _ => None,
+        }
+    }
+
     /// Returns whether a process other than this one is up.
     pub(super) fn has_replaced(&self, process: Incarnation) -> bool {
         matches!(self.status, Status::Up(current) if current != process)
     }
 }
 
-/// The calls that are [held or under way](super::call::State) at one peer.
+/// The questions to one peer that have entered their outbox, and are still open.
 #[derive(Default)]
-pub(super) struct OpenQuestions {
+pub(super) struct InFlight {
     by_number: HashMap<u32, CallId, BuildHasherDefault<NumberHasher>>,
-    pub(super) held: BTreeSet<Turn>,
-    /// How many questions of sets are under way.
-    under_way: usize,
+    /// How many of them belong to sets.
+    of_sets: usize,
     /// `None` until the first question.
     outbox: Option<Sender<Envelope>>,
-    /// How many questions the outbox may hold.
-    capacity: usize,
+}
+
+/// How many questions each peer may have open.
+#[derive(Clone, Copy)]
+pub(super) struct Capacity {
+    /// For the questions of sets.
+    pub(super) max_in_flight: usize,
+    /// For all questions that have not left yet.
+    pub(super) outbox: usize,
+}
+
+impl Capacity {
+    pub(super) fn admits(self, peers: &Peers, pid: Pid, call: Priority) -> bool {
+        let Some(Peer { in_flight, .. }) = peers.get(&pid) else { return false };
+        // A question stays in the outbox even if its call has ended.
+        let is_full = in_flight.outbox.as_ref().is_some_and(|outbox| outbox.len() >= self.outbox);
+        !is_full && (!call.has_set || in_flight.of_sets < self.max_in_flight)
+    }
 }
 
 /// This server chooses the numbers of its questions itself, so a cheap hash is safe.
@@ -116,8 +135,8 @@ impl Hasher for NumberHasher {
 /// A question for which its outbox has space.
 #[must_use]
 pub(super) struct Admitted {
-    outbox: Sender<Envelope>,
-    question: Envelope,
+    pub(super) outbox: Sender<Envelope>,
+    pub(super) question: Envelope,
 }
 
 impl Admitted {
@@ -127,12 +146,12 @@ impl Admitted {
     }
 }
 
-impl OpenQuestions {
+impl InFlight {
     pub(super) fn call(&self, number: u32) -> Option<CallId> {
         self.by_number.get(&number).copied()
     }
 
-    /// Returns the calls that are under way, oldest first.
+    /// Returns the calls, oldest first.
     pub(super) fn calls(&self) -> Vec<CallId> {
         let mut calls: Vec<_> = self.by_number.values().copied().collect();
         calls.sort_unstable_by_key(|call| call.serial);
@@ -140,45 +159,24 @@ impl OpenQuestions {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.by_number.is_empty() && self.held.is_empty()
+        self.by_number.is_empty()
     }
 
-    pub(super) fn open_outbox(&mut self, capacity: usize, open: impl FnOnce() -> Sender<Envelope>) {
-        self.outbox.get_or_insert_with(open);
-        // Nobody blocks in this outbox, so it needs space for at least one question.
-        self.capacity = capacity.clamp(1, MAX_IN_OUTBOX);
-    }
-
-    /// Returns whether there is space to [`admit`](Self::admit) a call, and whether it would
-    /// overtake none that is held.
-    pub(super) fn is_next(&self, turn: Turn) -> bool {
-        self.held.first().is_none_or(|first| turn <= *first) && self.has_space(turn)
+    /// Adds a question, and returns the outbox for it.
+    pub(super) fn insert(
+        &mut self,
+        call: CallId,
+        number: u32,
+        open_outbox: impl FnOnce() -> Sender<Envelope>,
+    ) -> Sender<Envelope> {
+        self.by_number.insert(number, call);
+        self.of_sets += usize::from(call.set != SetId::NONE);
+        self.outbox.get_or_insert_with(open_outbox).clone()
     }
 
     pub(super) fn remove(&mut self, number: u32) {
         if self.by_number.remove(&number).is_some_and(|call| call.set != SetId::NONE) {
-            self.under_way -= 1;
+            self.of_sets -= 1;
         }
-    }
-
-    /// Returns the first held call, if there is space for it now.
-    pub(super) fn next_held(&self) -> Option<Turn> {
-        self.held.first().copied().filter(|turn| self.has_space(*turn))
-    }
-
-    fn has_space(&self, turn: Turn) -> bool {
-        let is_full = self.outbox.as_ref().is_some_and(|outbox| outbox.len() >= self.capacity);
-        !is_full && (!turn.is_limited || self.under_way < MAX_UNDER_WAY)
-    }
-
-    pub(super) fn admit(
-        &mut self,
-        call: CallId,
-        number: u32,
-        question: Envelope,
-    ) -> Option<Admitted> {
-        self.by_number.insert(number, call);
-        self.under_way += usize::from(call.set != SetId::NONE);
-        Some(Admitted { outbox: self.outbox.clone()?, question })
     }
 }

@@ -1,24 +1,22 @@
-//! The open calls of a server, and what each piece of news does to them.
+//! The open calls of a server, and what each event does to them.
 //!
-//! Few questions are under way, so news of a peer reaches them at once. But a million calls may be
-//! waiting. Those with equal [routes](Route) form a *line*, of which only the first call chooses.
-//!
-//! News sends no question itself, but only makes calls *due*. They choose in their [turns](Turn)
-//! before the lock is freed, so none overtakes another.
+//! Few questions are in flight, so an event about a peer reaches them at once. It sends no question
+//! itself, but only wakes calls in the [`Backlog`]. Those are [scheduled](Table::schedule) by their
+//! [`Priority`] before the lock is freed, so none overtakes another.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use crossbeam_channel::Sender;
 
-use super::call::{
-    Attempt, Call, CallId, CallResult, OnAbsence, OnResult, Route, SetId, State, Turn,
-};
+use super::backlog::Backlog;
+use super::call::{Attempt, Call, CallId, CallResult, OnAbsence, OnResult, Priority, SetId};
 use super::deadline::QuestionId;
 #[cfg(test)]
 use super::inspect::Passed;
-use super::peer::{Admitted, Peer, Peers, Status};
+use super::peer::{Admitted, Capacity, Peer, Peers, Status};
 use super::refusal::{self, Meaning};
+use crate::diagnosis::Diagnosis;
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
 use crate::message::{Delivery, Envelope, Recipient};
@@ -32,9 +30,21 @@ use crate::time::Time;
 /// this number belongs to another open question, and an odd one still uses all numbers.
 const NUMBER_STEP: u32 = 0x1e37_79b9;
 
-/// How many calls choose, time out or are abandoned while the table stays locked, so that neither
-/// the heartbeats nor other callers wait long for it.
-pub(super) const PORTION: usize = 1_000;
+/// The limits of the table of calls.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CallLimits {
+    /// How many questions of sets may be in flight to one peer. Calls of `ask` do not count, because
+    /// threads limit their number.
+    pub(crate) max_in_flight: usize,
+    /// How many calls are scheduled, time out or are abandoned while the table sessions locked, so that
+    /// neither the heartbeats nor other callers wait long for it.
+    pub(crate) work_budget: usize,
+}
+
+impl CallLimits {
+    /// A peer has space for 256 answers, however large they are.
+    pub(crate) const DEFAULT: Self = Self { max_in_flight: 256, work_budget: 1_000 };
+}
 
 /// Why a server makes no more calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,16 +75,11 @@ pub(crate) struct Table {
     own: Pid,
     /// The largest question that this server sends, in bytes.
     max_message: u32,
-    /// The capacity of the mailbox's outbox.
-    outbox_capacity: usize,
+    work_budget: usize,
+    capacity: Capacity,
     pub(super) calls: BTreeMap<CallId, Box<Call>>,
     peers: Peers,
-    /// The calls that are not under way. No line is empty.
-    pub(super) lines: HashMap<Route, BTreeSet<Turn>>,
-    /// Those that must choose again.
-    due: BTreeSet<Turn>,
-    /// Those that have chosen to wait on. The first call of each line is here, or is due.
-    settled: BTreeSet<Turn>,
+    pub(super) backlog: Backlog,
     /// `false` once a drain leaves no time to wait for a peer.
     waits_for_peers: bool,
     /// The sets whose results the application still wants.
@@ -104,15 +109,19 @@ impl Table {
         requests: Sender<Request>,
         open_outbox: impl Fn(Pid) -> Sender<Envelope> + Send + 'static,
     ) -> Self {
+        let CallLimits { max_in_flight, work_budget } = options.call_limits;
         Self {
             own: options.own,
             max_message: options.limits.max_message,
-            outbox_capacity: options.outbox_capacity,
+            work_budget,
+            // Nobody blocks in the outbox, so it needs space for at least one question.
+            capacity: Capacity {
+                max_in_flight,
+                outbox: options.outbox_capacity.clamp(1, max_in_flight),
+            },
             calls: BTreeMap::new(),
             peers: options.peers.iter().map(|pid| (*pid, Peer::default())).collect(),
-            lines: HashMap::new(),
-            due: BTreeSet::new(),
-            settled: BTreeSet::new(),
+            backlog: Backlog::default(),
             waits_for_peers: true,
             sets: BTreeSet::new(),
             timeouts: BTreeSet::new(),
@@ -144,15 +153,15 @@ impl Table {
     pub(super) fn abandon(&mut self, set: SetId, newest: u64) -> (Vec<OnResult>, Option<u64>) {
         self.sets.remove(&set);
         let range = CallId { set, serial: 0 }..=CallId { set, serial: newest };
-        // The newest call goes first, so that no held one takes the place of an older one.
+        // The newest call goes first, so that no waiting one takes the place of an older one.
         let mut ids = self.calls.range(range).rev().map(|(id, _)| *id);
-        let portion: Vec<_> = ids.by_ref().take(PORTION).collect();
+        let batch: Vec<_> = ids.by_ref().take(self.work_budget).collect();
         let next = ids.next().map(|id| id.serial);
         let mut closures = Vec::new();
-        for id in portion {
+        for id in batch {
             let Some(call) = self.calls.get_mut(&id) else { continue };
             closures.extend(call.on_result.take());
-            // The peer may yet answer a question that has left, so that one still counts as under way.
+            // The peer may yet answer a question that has left, so that one still counts as in flight.
             if !call.may_have_run() {
                 self.close(id, None);
             }
@@ -161,7 +170,7 @@ impl Table {
     }
 
     /// Starts a call. Returns its question too, if that can be sent at once.
-    pub(super) fn start(&mut self, set: SetId, call: Box<Call>) -> (CallId, Option<Admitted>) {
+    pub(super) fn start(&mut self, set: SetId, mut call: Box<Call>) -> (CallId, Option<Admitted>) {
         let id = CallId { set, serial: self.take_serial() };
         if let Some(cause) = self.end {
             self.ended.push((call, Some(Err(cause.error(false)))));
@@ -174,14 +183,17 @@ impl Table {
             }
             self.set_timeout(id, call.times_out_at);
         }
-        // A call that is due could be older, and want the same peer.
-        let target = call.route.target(&self.peers).filter(|_| self.due.is_empty());
-        self.calls.insert(id, call);
-        if let Some((pid, _)) = target.filter(|(_, peer)| peer.open.is_next(Turn::of(id))) {
-            return (id, self.begin_attempt(id, pid));
+        let priority = Priority::of(id);
+        // A call that is waiting to be scheduled could be older, and want the same peer.
+        let target = call.route.target(&self.peers).filter(|_| self.backlog.is_idle());
+        let target = target.filter(|pid| self.may_send(*pid, priority));
+        let mut question = None;
+        match target {
+            Some(pid) => question = self.begin_attempt(id, &mut call, pid),
+            None => self.backlog.push(&call.route, priority),
         }
-        self.join_line(id);
-        (id, None)
+        self.calls.insert(id, call);
+        (id, question)
     }
 
     fn take_serial(&mut self) -> u64 {
@@ -222,34 +234,47 @@ impl Table {
 
     /// Removes a peer. Its calls fail at once, unless they can turn to another candidate.
     pub(crate) fn remove(&mut self, peer: Pid) {
+        #[cfg(test)]
+        self.passed.push(Passed::Departed(peer));
         for (id, attempt) in self.attempts(peer, |_| true) {
             self.fail(id, attempt.peer_gone());
         }
         self.peers.remove(&peer);
-        self.review();
+        self.backlog.wake_all();
     }
 
     /// Records the process that receives new questions, once it is [confirmed](Peer::confirmed).
     pub(crate) fn note_up(&mut self, pid: Pid, process: Incarnation) {
-        let stay = self.take_serial();
+        let session = self.take_serial();
         let Some(peer) = self.peers.get_mut(&pid) else { return };
         peer.status = Status::Up(process);
-        peer.stay = stay;
-        peer.finished = None;
-        self.review();
+        peer.session = session;
+        peer.last_process = None;
+        self.backlog.wake_all();
     }
 
-    /// Records that a peer gets no new questions. Those that are open stay open.
+    /// Records that a peer gets no new questions. Those that are open session open.
     pub(crate) fn note_away(&mut self, pid: Pid) {
+        self.set_status(pid, Status::Away);
+    }
+
+    /// Works like [`note_away`](Self::note_away), for a peer that has finished.
+    pub(crate) fn note_finished(&mut self, pid: Pid) {
+        self.set_status(pid, Status::Finished);
+    }
+
+    fn set_status(&mut self, pid: Pid, status: Status) {
+        #[cfg(test)]
+        self.passed.push(Passed::Departed(pid));
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        peer.status = Status::Away;
-        self.review();
+        peer.status = status;
+        self.backlog.wake_all();
     }
 
     pub(crate) fn set_confirmed(&mut self, pid: Pid, process: Option<Incarnation>) {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
         peer.confirmed = process;
-        self.review();
+        self.backlog.wake_all();
     }
 
     /// Ends all open questions to a peer that is down, does not hear this server, or has restarted.
@@ -307,17 +332,17 @@ impl Table {
         is_hopeless: impl Fn(&Attempt) -> bool,
     ) {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        let is_news = peer.stopped.replace(process) != Some(process);
+        let is_new = peer.stopped.replace(process) != Some(process);
         self.give_up(pid, |attempt| attempt.process == process && is_hopeless(attempt));
-        if is_news {
-            self.review();
+        if is_new {
+            self.backlog.wake_all();
         }
     }
 
     /// Records that a question leaves its outbox. Returns `false` if it is no longer open.
     pub(super) fn release(&mut self, question: &Envelope) -> bool {
         let Recipient::Peer(pid) = question.to else { return false };
-        self.offer_place(pid);
+        self.backlog.unblock(pid);
         let closed = self.peers.get(&pid).and_then(|peer| peer.closed);
         let Some(attempt) = self.attempt_mut(pid, question) else {
             #[cfg(test)]
@@ -325,6 +350,8 @@ impl Table {
             return false;
         };
         attempt.may_have_run = closed != Some(attempt.process);
+        #[cfg(test)]
+        self.passed.push(Passed::Released(question.clone()));
         true
     }
 
@@ -353,9 +380,9 @@ impl Table {
     pub(crate) fn return_to_asker(&mut self, pid: Pid, question: &Envelope, reason: ReturnReason) {
         #[cfg(test)]
         self.passed.push(Passed::Returned { peer: pid, question: question.clone(), reason });
-        self.offer_place(pid);
+        self.backlog.unblock(pid);
         let Some(id) = self.call_of(pid, QuestionId::of(question).number) else { return };
-        let Some(attempt) = self.calls.get(&id).and_then(|call| call.attempt()) else { return };
+        let Some(attempt) = self.calls.get(&id).and_then(|call| call.attempt) else { return };
         let error = match reason {
             ReturnReason::Restarted | ReturnReason::PeerDown | ReturnReason::Removed => {
                 attempt.peer_gone()
@@ -372,7 +399,7 @@ impl Table {
     /// Times out the calls of sets. Returns when to call this again, unless a
     /// [request](Request::TimeOutCalls) comes first.
     pub(crate) fn handle_timeout(&mut self, now: Time) -> Time {
-        for _ in 0..PORTION {
+        for _ in 0..self.work_budget {
             let Some(&(_, id)) = self.timeouts.first().filter(|(time, _)| now >= *time) else {
                 break;
             };
@@ -386,20 +413,23 @@ impl Table {
     /// Fails each call that finds no candidate to ask, now and from now on.
     pub(crate) fn stop_waiting_for_peers(&mut self) {
         if mem::take(&mut self.waits_for_peers) {
-            self.review();
+            self.backlog.wake_all();
         }
     }
 
     /// Returns the peers for whose answers, or for space at which, calls are waiting.
     pub(crate) fn awaited_peers(&self) -> impl Iterator<Item = Pid> {
-        self.peers.iter().filter(|(_, peer)| !peer.open.is_empty()).map(|(pid, _)| *pid)
+        let is_awaited = |(pid, peer): &(&Pid, &Peer)| {
+            !peer.in_flight.is_empty() || self.backlog.first_blocked(**pid).is_some()
+        };
+        self.peers.iter().filter(is_awaited).map(|(pid, _)| *pid)
     }
 
     /// Fails all open calls, and all later ones. Only the first cause counts.
     pub(crate) fn end(&mut self, cause: End) {
         let cause = *self.end.get_or_insert(cause);
         self.timeouts.clear();
-        (self.lines, self.due, self.settled) = Default::default();
+        self.backlog = Backlog::default();
         for peer in self.peers.values_mut() {
             *peer = Peer::default();
         }
@@ -412,44 +442,36 @@ impl Table {
 
 // How a call goes from one state to the next.
 impl Table {
-    /// Makes the first call of each line due.
-    fn review(&mut self) {
-        self.due.append(&mut self.settled);
-    }
-
-    /// Makes the first call due that is held at this peer, if there is space for it now.
-    fn offer_place(&mut self, pid: Pid) {
-        self.due.extend(self.peers.get(&pid).and_then(|peer| peer.open.next_held()));
-    }
-
-    /// Lets the due calls choose. The output thread continues that if they are many.
-    pub(super) fn advance(&mut self) {
-        for _ in 0..PORTION {
-            let Some(turn) = self.due.pop_first() else { return };
-            self.choose(turn);
+    /// Lets the waiting calls proceed that can. The output thread continues that if they are many.
+    pub(super) fn schedule(&mut self) {
+        if self.backlog.is_idle() {
+            return;
+        }
+        for _ in 0..self.work_budget {
+            let has_capacity = |pid, head| self.capacity.admits(&self.peers, pid, head);
+            let Some(head) = self.backlog.next(has_capacity) else { return };
+            self.route(head);
         }
         self.set_alarm(Time::START);
     }
 
-    /// Lets a call ask its target, wait on, or fail.
-    fn choose(&mut self, turn: Turn) {
-        let id = turn.call;
-        self.set_state(id, State::Waiting);
-        self.settled.insert(turn);
+    /// Lets the head of a queue send its question, wait on, or fail.
+    fn route(&mut self, head: Priority) {
+        let id = head.call();
         let Some(call) = self.calls.get(&id) else { return };
         match call.route.target(&self.peers) {
-            Some((pid, peer)) if peer.open.is_next(turn) => {
-                self.leave_line(id);
-                if let Some(question) = self.begin_attempt(id, pid) {
-                    question.send();
-                }
-            }
-            Some((pid, _)) => self.set_state(id, State::Held(pid)),
+            Some(pid) if self.may_send(pid, head) => self.send_waiting(id, pid),
             None if let Some(error) = self.reason_not_to_wait(id, call) => {
                 self.close(id, Some(Err(error)));
             }
-            None => {}
+            target => self.backlog.park(head, target),
         }
+    }
+
+    /// Returns whether a peer has capacity for a call, and no earlier call waits for that.
+    fn may_send(&self, pid: Pid, call: Priority) -> bool {
+        self.backlog.first_blocked(pid).is_none_or(|first| call <= first)
+            && self.capacity.admits(&self.peers, pid, call)
     }
 
     /// Returns the error for a call without a target, unless it should wait for one.
@@ -466,66 +488,38 @@ impl Table {
         Some(call.awaited_peer(&self.peers).map_or(NoAnswer::NobodyToAsk, gone))
     }
 
-    fn join_line(&mut self, id: CallId) {
-        let Some(call) = self.calls.get(&id) else { return };
-        let line = self.lines.entry(call.route.clone()).or_default();
-        line.insert(Turn::of(id));
-        self.due.extend(line.first().filter(|first| first.call == id));
+    fn send_waiting(&mut self, id: CallId, pid: Pid) {
+        let Some(mut call) = self.calls.remove(&id) else { return };
+        self.backlog.remove(&call.route, Priority::of(id));
+        if let Some(question) = self.begin_attempt(id, &mut call, pid) {
+            question.send();
+        }
+        self.calls.insert(id, call);
     }
 
-    fn leave_line(&mut self, id: CallId) {
-        let Some(call) = self.calls.get(&id).filter(|it| it.attempt().is_none()) else { return };
-        let Some(line) = self.lines.get_mut(&call.route) else { return };
-        let turn = Turn::of(id);
-        for calls in [&mut *line, &mut self.due, &mut self.settled] {
-            calls.remove(&turn);
-        }
-        match line.first() {
-            Some(next) => self.due.extend((*next > turn).then_some(next)),
-            None => drop(self.lines.remove(&call.route)),
-        }
-    }
-
-    fn begin_attempt(&mut self, id: CallId, pid: Pid) -> Option<Admitted> {
-        let call = self.calls.get_mut(&id)?;
+    fn begin_attempt(&mut self, id: CallId, call: &mut Call, pid: Pid) -> Option<Admitted> {
         let peer = self.peers.get_mut(&pid)?;
+        let process = peer.ready_process()?;
         // The numbers wrap around, and a call with a long timeout may still hold the next one.
         let number = loop {
             let number = self.next_number;
             self.next_number = number.wrapping_add(NUMBER_STEP) & !refusal::FLAG;
-            if peer.open.call(number).is_none() {
+            if peer.in_flight.call(number).is_none() {
                 break number;
             }
         };
-        let attempt = Attempt { peer: pid, process: peer.reader()?, number, may_have_run: false };
-        let question = call.begin(attempt);
+        let question = call.begin(Attempt { peer: pid, process, number, may_have_run: false });
         #[cfg(test)]
         self.passed.push(Passed::Asked(question.clone()));
-        peer.open.open_outbox(self.outbox_capacity, || (self.open_outbox)(pid));
-        peer.open.admit(id, number, question)
+        let outbox = peer.in_flight.insert(id, number, || (self.open_outbox)(pid));
+        Some(Admitted { outbox, question })
     }
 
-    /// Makes a call wait, or holds it.
-    fn set_state(&mut self, id: CallId, state: State) {
-        let Some(call) = self.calls.get_mut(&id) else { return };
-        let previous = mem::replace(&mut call.state, state);
-        self.free_place(id, previous);
-        if let State::Held(pid) = state
-            && let Some(peer) = self.peers.get_mut(&pid)
-        {
-            peer.open.held.insert(Turn::of(id));
-        }
-    }
-
-    /// Gives up a call's place at its peer. `release` drops a question that is still in the outbox.
-    fn free_place(&mut self, id: CallId, state: State) {
-        let (State::Held(pid) | State::UnderWay(Attempt { peer: pid, .. })) = state else { return };
-        let Some(Peer { open, .. }) = self.peers.get_mut(&pid) else { return };
-        match state {
-            State::UnderWay(attempt) => open.remove(attempt.number),
-            State::Held(_) | State::Waiting => _ = open.held.remove(&Turn::of(id)),
-        }
-        self.due.extend(open.next_held());
+    /// Frees a question's capacity at its peer. If it is still in the outbox, `release` drops it.
+    fn end_attempt(&mut self, attempt: Attempt) {
+        let Some(peer) = self.peers.get_mut(&attempt.peer) else { return };
+        peer.in_flight.remove(attempt.number);
+        self.backlog.unblock(attempt.peer);
     }
 
     /// Closes the questions to a peer that will get no answer. One that may have run fails its call,
@@ -553,58 +547,66 @@ impl Table {
     /// Repeats a question that has not run, but not at the same process.
     fn skip(&mut self, id: CallId, error: Option<NoAnswer>) {
         let Some(call) = self.calls.get_mut(&id) else { return };
-        let Some(attempt) = call.attempt() else { return };
-        call.route.skip(attempt, error, self.peers.get(&attempt.peer).map_or(0, |peer| peer.stay));
+        let Some(attempt) = call.attempt else { return };
+        call.route.skip(
+            attempt,
+            error,
+            self.peers.get(&attempt.peer).map_or(0, |peer| peer.session),
+        );
         self.repeat(id);
     }
 
     fn repeat(&mut self, id: CallId) {
-        let Some(call) = self.calls.get(&id) else { return };
+        let Some(call) = self.calls.get_mut(&id) else { return };
         if call.on_result.is_none() {
             return self.close(id, None);
         }
         #[cfg(test)]
         self.passed.push(Passed::Repeated(call.msg.clone()));
-        self.set_state(id, State::Waiting);
-        self.join_line(id);
+        let Some(attempt) = call.attempt.take() else { return };
+        self.backlog.push(&call.route, Priority::of(id));
+        self.end_attempt(attempt);
     }
 
     /// Ends the wait of the open calls for a successor of this process.
     fn expect_no_successor(&mut self, pid: Pid, process: Incarnation) {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        let is_known = peer.finished.is_some_and(|(finished, _)| finished == process);
+        let is_known = peer.last_process.is_some_and(|(last, _)| last == process);
         if !is_known && !peer.has_replaced(process) {
-            peer.finished = Some((process, self.next_serial));
+            peer.last_process = Some((process, self.next_serial));
         }
-        self.review();
+        self.backlog.wake_all();
     }
 
-    fn close(&mut self, id: CallId, result: Option<CallResult>) {
-        self.leave_line(id);
+    fn close(&mut self, id: CallId, mut result: Option<CallResult>) {
         let Some(call) = self.calls.remove(&id) else { return };
         if id.set != SetId::NONE {
             self.timeouts.remove(&(call.times_out_at, id));
         }
-        self.free_place(id, call.state);
+        match call.attempt {
+            Some(attempt) => self.end_attempt(attempt),
+            None => self.backlog.remove(&call.route, Priority::of(id)),
+        }
+        if let Some(Err(error)) = &mut result {
+            error
+                .diagnose(|pid| Some(Diagnosis::new(pid, call.route.condition(pid, &self.peers)?)));
+        }
         self.ended.push((call, result));
     }
 
     fn call_of(&self, peer: Pid, number: u32) -> Option<CallId> {
-        self.peers.get(&peer)?.open.call(number)
+        self.peers.get(&peer)?.in_flight.call(number)
     }
 
     fn attempt_mut(&mut self, peer: Pid, question: &Envelope) -> Option<&mut Attempt> {
         let id = self.call_of(peer, QuestionId::of(question).number)?;
-        match &mut self.calls.get_mut(&id)?.state {
-            State::UnderWay(attempt) => Some(attempt),
-            State::Waiting | State::Held(_) => None,
-        }
+        self.calls.get_mut(&id)?.attempt.as_mut()
     }
 
-    /// Returns the selected questions that are under way to a peer, oldest first.
+    /// Returns the selected questions that are in flight to a peer, oldest first.
     fn attempts(&self, peer: Pid, select: impl Fn(&Attempt) -> bool) -> Vec<(CallId, Attempt)> {
-        let calls = self.peers.get(&peer).map(|peer| peer.open.calls()).unwrap_or_default();
-        let attempt = |id| Some((id, self.calls.get(&id)?.attempt().filter(&select)?));
+        let calls = self.peers.get(&peer).map(|peer| peer.in_flight.calls()).unwrap_or_default();
+        let attempt = |id| Some((id, self.calls.get(&id)?.attempt.filter(&select)?));
         calls.into_iter().filter_map(attempt).collect()
     }
 }

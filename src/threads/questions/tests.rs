@@ -4,8 +4,6 @@ use std::assert_matches;
 
 use crossbeam_channel::{Receiver, bounded, unbounded};
 
-use super::peer::MAX_UNDER_WAY;
-use super::table::PORTION;
 use super::*;
 use crate::event::ReturnReason;
 use crate::id::Incarnation;
@@ -14,6 +12,8 @@ use crate::tests::fixtures::{PEER, VirtualClock, at, ms, options, process};
 use crate::threads::request::Request;
 use crate::threads::shared::ServerOptions;
 
+const MAX_IN_FLIGHT: usize = CallLimits::DEFAULT.max_in_flight;
+const BUDGET: usize = CallLimits::DEFAULT.work_budget;
 const OTHER: Pid = Pid::new(3);
 const FIRST: Incarnation = Incarnation::of(process(1));
 const SECOND: Incarnation = Incarnation::of(process(2));
@@ -150,7 +150,7 @@ fn a_question_that_returns_from_a_closed_inbox_may_have_run() {
 
 /// The output thread reports the stop, and can lag behind the input thread.
 #[test]
-fn late_news_of_a_stop_leaves_the_questions_to_the_successor_open() {
+fn a_late_report_of_a_stop_leaves_the_questions_to_the_successor_open() {
     let bench = Bench::new();
     bench.bring_up(PEER, SECOND);
     let result = bench.ask(&[PEER]);
@@ -205,7 +205,7 @@ fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() 
         }
         bench.decline(PEER, &question);
         bench.table().note_closed(PEER, FIRST, &[]);
-        assert_eq!(error(&result), GONE_UNRUN);
+        assert_matches!(error(&result), NoAnswer::PeerGone { pid: PEER, may_have_run: false, .. });
     }
 }
 
@@ -224,17 +224,17 @@ fn a_refusal_ends_a_call_that_has_other_candidates() {
 fn only_the_questions_of_sets_wait_for_earlier_answers_and_they_keep_their_order() {
     let bench = Bench::new();
     let set = bench.table().open_set();
-    for number in 0..MAX_UNDER_WAY + 2 {
+    for number in 0..MAX_IN_FLIGHT + 2 {
         bench.start(Some(set), &[PEER], number.to_string());
     }
     let sent = bench.send();
-    let expected = (0..MAX_UNDER_WAY).map(|number| number.to_string());
+    let expected = (0..MAX_IN_FLIGHT).map(|number| number.to_string());
     assert!(sent.iter().map(|question| question.msg.clone()).eq(expected));
 
     let _result = bench.ask(&[PEER]);
     assert_eq!(bench.send_one().msg, "pay 5");
     bench.receive(PEER, sent[7].reply("done"));
-    assert_eq!(bench.send_one().msg, MAX_UNDER_WAY.to_string());
+    assert_eq!(bench.send_one().msg, MAX_IN_FLIGHT.to_string());
 }
 
 #[test]
@@ -280,18 +280,18 @@ fn start_many(bench: &Bench, count: usize, peers: &[Pid]) -> (SetId, Vec<Envelop
 }
 
 #[test]
-fn held_calls_turn_to_a_preferred_replica_that_comes_up() {
+fn blocked_calls_turn_to_a_preferred_replica_that_comes_up() {
     let bench = Bench::new();
-    start_many(&bench, MAX_UNDER_WAY + 1, &[OTHER, PEER]);
+    start_many(&bench, MAX_IN_FLIGHT + 1, &[OTHER, PEER]);
     bench.bring_up(OTHER, FIRST);
     assert_eq!(bench.send_one().to, OTHER.into());
 }
 
 #[test]
-fn held_and_new_calls_leave_a_replica_whose_inbox_is_closed() {
+fn blocked_and_new_calls_leave_a_replica_whose_inbox_is_closed() {
     let bench = Bench::new();
     bench.bring_up(OTHER, FIRST);
-    let (set, _) = start_many(&bench, MAX_UNDER_WAY + 1, &[PEER, OTHER]);
+    let (set, _) = start_many(&bench, MAX_IN_FLIGHT + 1, &[PEER, OTHER]);
     bench.table().note_closed(PEER, FIRST, &[]);
     assert_eq!(bench.send_one().to, OTHER.into());
     let (_, result) = bench.start(Some(set), &[PEER], "late".into());
@@ -301,10 +301,10 @@ fn held_and_new_calls_leave_a_replica_whose_inbox_is_closed() {
 
 /// The peer needs space for their answers too.
 #[test]
-fn abandoned_questions_stay_under_way_until_they_are_answered_but_are_never_repeated() {
+fn abandoned_questions_stay_in_flight_until_they_are_answered_but_are_never_repeated() {
     let bench = Bench::new();
     bench.bring_up(OTHER, FIRST);
-    let (set, sent) = start_many(&bench, PORTION * 2 + 1, &[PEER, OTHER]);
+    let (set, sent) = start_many(&bench, BUDGET * 2 + 1, &[PEER, OTHER]);
     bench.questions.abandon(set);
     assert_eq!(bench.table().open_calls().len(), 0);
     assert_eq!(start_many(&bench, 5, &[PEER]).1, []);
@@ -316,18 +316,18 @@ fn abandoned_questions_stay_under_way_until_they_are_answered_but_are_never_repe
 }
 
 #[test]
-fn many_calls_fail_and_time_out_in_portions() {
+fn many_calls_fail_and_time_out_in_several_steps() {
     let bench = Bench::new();
     let count = || bench.table().open_calls().len();
-    start_many(&bench, PORTION * 3, &[OTHER]);
+    start_many(&bench, BUDGET * 3, &[OTHER]);
     bench.table().handle_timeout(at(0));
     bench.requests.try_iter().count();
     bench.table().remove(OTHER);
     assert_matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls));
-    // Whoever locks the table does one more portion.
-    assert_eq!([count(), count(), count()], [PORTION * 2, PORTION, 0]);
+    // Whoever locks the table does one more step.
+    assert_eq!([count(), count(), count()], [BUDGET * 2, BUDGET, 0]);
 
-    start_many(&bench, PORTION + 1, &[PEER]);
+    start_many(&bench, BUDGET + 1, &[PEER]);
     assert_eq!(bench.table().handle_timeout(at(5_000)), at(0) + TIMEOUT);
     assert_eq!(count(), 1);
 }
@@ -339,18 +339,18 @@ fn messages(questions: &[Envelope]) -> Vec<&str> {
 #[test]
 fn waiting_calls_go_on_if_their_peer_is_removed_and_added_again() {
     let bench = Bench::new();
-    start_many(&bench, PORTION * 5, &[PEER]);
+    start_many(&bench, BUDGET * 5, &[PEER]);
     bench.table().remove(PEER);
     bench.table().add(PEER);
     bench.bring_up(PEER, FIRST);
-    assert_eq!(bench.send().len(), MAX_UNDER_WAY);
+    assert_eq!(bench.send().len(), MAX_IN_FLIGHT);
 }
 
 #[test]
 fn the_questions_of_all_sets_keep_their_order_beside_a_backlog() {
     let bench = Bench::new();
     bench.table().note_gone(PEER);
-    start_many(&bench, PORTION * 5, &[OTHER]);
+    start_many(&bench, BUDGET * 5, &[OTHER]);
     let sets = [(); 3].map(|()| bench.table().open_set());
     for number in 0..8 {
         if number == 6 {
@@ -359,6 +359,20 @@ fn the_questions_of_all_sets_keep_their_order_beside_a_backlog() {
         bench.start(Some(sets[2 - number % 3]), &[PEER], number.to_string());
     }
     assert_eq!(messages(&bench.send()), ["0", "1", "2", "3", "4", "5", "6", "7"]);
+}
+
+#[test]
+fn a_new_call_does_not_overtake_one_that_has_yet_to_be_scheduled() {
+    let bench = Bench::new();
+    bench.table().note_gone(PEER);
+    let (set, _) = start_many(&bench, BUDGET * 5, &[OTHER]);
+    bench.start(Some(set), &[PEER], "older".into());
+    // Failing these calls uses up the budget of the next few holders of the lock.
+    bench.table().remove(OTHER);
+    bench.bring_up(PEER, FIRST);
+    bench.start(Some(set), &[PEER], "newer".into());
+    while !bench.table().is_idle() {}
+    assert_eq!(messages(&bench.send()), ["older", "newer"]);
 }
 
 #[test]
@@ -396,7 +410,7 @@ fn a_process_that_is_added_again_is_asked_again_unless_it_has_declined() {
 }
 
 #[test]
-fn a_call_that_fails_fast_tries_each_reader_but_waits_for_no_successor() {
+fn a_call_that_fails_fast_tries_each_ready_peer_but_waits_for_no_successor() {
     let bench = Bench { on_absence: OnAbsence::Fail, ..Bench::new() };
     bench.bring_up(OTHER, FIRST);
     let result = bench.ask(&[OTHER, PEER]);
@@ -404,13 +418,13 @@ fn a_call_that_fails_fast_tries_each_reader_but_waits_for_no_successor() {
     let unread = bench.send();
     assert!(result.is_empty());
     bench.table().note_stopping(PEER, FIRST, &unread);
-    assert_eq!(error(&result), GONE_UNRUN);
+    assert!(error(&result).to_string().contains("peer 2 drains"));
 }
 
 #[test]
-fn a_call_that_fails_fast_waits_for_a_place_but_not_behind_a_call_that_waits_for_its_peer() {
+fn a_call_that_fails_fast_waits_for_capacity_but_not_behind_a_call_that_waits_for_its_peer() {
     let mut bench = Bench::new();
-    let (set, _) = start_many(&bench, MAX_UNDER_WAY + 1, &[PEER]);
+    let (set, _) = start_many(&bench, MAX_IN_FLIGHT + 1, &[PEER]);
     bench.on_absence = OnAbsence::Fail;
     let (_, result) = bench.start(Some(set), &[PEER], "pay 5".into());
     assert!(result.is_empty());
@@ -444,4 +458,16 @@ fn a_call_that_fails_fast_waits_until_a_restarted_peer_confirms_that_it_hears_th
     assert_eq!(bench.send(), []);
     bench.table().set_confirmed(PEER, Some(SECOND));
     assert_eq!(bench.send_one().bound_to, SECOND);
+}
+
+#[test]
+fn an_error_says_that_the_peer_has_declined_the_question() {
+    for on_absence in [OnAbsence::Wait, OnAbsence::Fail] {
+        let bench = Bench { on_absence, ..Bench::new() };
+        let (call, result) = bench.start(None, &[PEER], "pay 5".into());
+        bench.decline(PEER, &bench.send_one());
+        bench.table().time_out(call);
+        let error = error(&result).to_string();
+        assert!(error.ends_with("; peer 2 has declined the question"), "{error}");
+    }
 }

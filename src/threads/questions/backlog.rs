@@ -1,0 +1,104 @@
+//! The calls that wait for a peer, or for capacity at a peer.
+//!
+//! A million calls may be waiting, so an event must not visit each of them. Calls with equal
+//! [routes](Route) would choose the same peer, and therefore share a queue, of which only the *head*
+//! is scheduled. A head is either *runnable*, or *parked* until something changes.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem;
+
+use super::call::{Priority, Route};
+use crate::id::Pid;
+
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// No queue is empty.
+    pub(super) queues: HashMap<Route, BTreeSet<Priority>>,
+    /// The heads that have to choose a peer.
+    runnable: BTreeSet<Priority>,
+    /// The other heads, each with the peer at which it waits for capacity, if it has chosen one.
+    pub(super) parked: BTreeMap<Priority, Option<Pid>>,
+    /// The parked heads that have chosen a peer, sorted by that peer.
+    blocked: BTreeSet<(Pid, Priority)>,
+    /// The peers that may have capacity for their blocked heads.
+    unblocked: BTreeSet<Pid>,
+}
+
+impl Backlog {
+    pub(super) fn push(&mut self, route: &Route, call: Priority) {
+        let queue = self.queues.entry(route.clone()).or_default();
+        let head = queue.first().copied();
+        queue.insert(call);
+        match head {
+            Some(head) if head < call => return,
+            // A call that repeats its question returns to its old position.
+            Some(head) => self.unschedule(head),
+            None => {}
+        }
+        self.runnable.insert(call);
+    }
+
+    pub(super) fn remove(&mut self, route: &Route, call: Priority) {
+        let Some(queue) = self.queues.get_mut(route) else { return };
+        queue.remove(&call);
+        match queue.first() {
+            Some(head) if *head < call => return,
+            Some(head) => _ = self.runnable.insert(*head),
+            None => _ = self.queues.remove(route),
+        }
+        self.unschedule(call);
+    }
+
+    /// Parks a head until [`wake_all`](Self::wake_all), or until the peer that it has chosen has
+    /// capacity.
+    pub(super) fn park(&mut self, head: Priority, chosen: Option<Pid>) {
+        self.unschedule(head);
+        self.parked.insert(head, chosen);
+        if let Some(peer) = chosen {
+            self.blocked.insert((peer, head));
+        }
+    }
+
+    fn unschedule(&mut self, head: Priority) {
+        self.runnable.remove(&head);
+        if let Some(Some(peer)) = self.parked.remove(&head) {
+            self.blocked.remove(&(peer, head));
+        }
+    }
+
+    /// Makes all heads choose again, because the state of a peer has changed.
+    pub(super) fn wake_all(&mut self) {
+        self.blocked.clear();
+        self.runnable.append(&mut mem::take(&mut self.parked).into_keys().collect());
+    }
+
+    /// Records that a peer may have capacity for more questions.
+    pub(super) fn unblock(&mut self, peer: Pid) {
+        if self.first_blocked(peer).is_some() {
+            self.unblocked.insert(peer);
+        }
+    }
+
+    /// Returns the first head that can make progress. The caller must remove or park it.
+    pub(super) fn next(
+        &mut self,
+        has_capacity: impl Fn(Pid, Priority) -> bool,
+    ) -> Option<Priority> {
+        let mut unblocked = mem::take(&mut self.unblocked);
+        unblocked.retain(|&peer| self.first_blocked(peer).is_some_and(|it| has_capacity(peer, it)));
+        self.unblocked = unblocked;
+        let heads = self.unblocked.iter().filter_map(|peer| self.first_blocked(*peer));
+        heads.chain(self.runnable.first().copied()).min()
+    }
+
+    /// Returns whether all heads have to stay parked.
+    pub(super) fn is_idle(&self) -> bool {
+        self.runnable.is_empty() && self.unblocked.is_empty()
+    }
+
+    /// Returns the first head that waits for capacity at this peer.
+    pub(super) fn first_blocked(&self, peer: Pid) -> Option<Priority> {
+        let (pid, head) = self.blocked.range((peer, Priority::FIRST)..).next()?;
+        (*pid == peer).then_some(*head)
+    }
+}
