@@ -21,6 +21,8 @@ pub(super) struct SimNetwork {
     pub(super) network: Network,
     servers: u32,
     pub(super) traffic: Traffic,
+    /// The heartbeats on each route, since this map was last cleared.
+    pub(super) heartbeats: BTreeMap<Route, u64>,
     /// Whether a server or a stranger has ever had a wrong configuration.
     pub(super) has_had_mistakes: bool,
     /// When the last frame arrived.
@@ -63,6 +65,7 @@ impl SimNetwork {
             network: Network::new(seed),
             servers: plan.servers,
             traffic: Traffic::default(),
+            heartbeats: BTreeMap::new(),
             has_had_mistakes: false,
             arrivals: BTreeMap::new(),
             outages: BTreeMap::new(),
@@ -143,7 +146,11 @@ impl SimNetwork {
 
     pub(super) fn send(&mut self, id: ConnectionId, frame: &Frame, now: Time) {
         match frame.payload.kind {
-            Kind::Heartbeat => self.traffic.heartbeats += 1,
+            Kind::Heartbeat => {
+                self.traffic.heartbeats += 1;
+                let Header { from, to, .. } = frame.header;
+                *self.heartbeats.entry(Route { from, to }).or_default() += 1;
+            }
             _ => self.traffic.others += 1,
         }
         let Payload { kind, whole_len, body, .. } = &frame.payload;

@@ -48,6 +48,8 @@ pub(super) struct World {
     strangers: Vec<Stranger>,
     /// When to start each server that is not running.
     starts: Vec<(Pid, Time)>,
+    /// When a server last exited that will not start again.
+    last_exit: Option<Time>,
     /// The servers that started at least once.
     started: BTreeSet<Pid>,
     /// The smallest incarnation so far.
@@ -86,6 +88,7 @@ impl World {
             programs: BTreeMap::new(),
             mistakes: BTreeMap::new(),
             strangers: Vec::new(),
+            last_exit: None,
             started: BTreeSet::new(),
             smallest_id: 1_000,
             largest_id: 1_000,
@@ -315,7 +318,9 @@ impl World {
         }
         self.remove(|process| process.pid == pid);
         self.network.stop_listening(pid, self.now);
-        if !self.healed {
+        if self.healed {
+            self.last_exit = Some(self.now);
+        } else {
             self.starts.push((pid, start));
         }
     }

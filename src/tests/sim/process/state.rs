@@ -220,6 +220,13 @@ impl Process {
         links.any(|link| link.ends().peer == peer && link.is_removed_by_peer())
     }
 
+    /// The routes on which this process sends two frames for each heartbeat.
+    pub(crate) fn routes_with_double_heartbeats(&self) -> impl Iterator<Item = Route> {
+        let links = self.output.logic.iter().flat_map(Output::links);
+        let links = links.filter(|link| link.has_double_heartbeats());
+        links.map(|link| Route { from: self.pid, to: link.ends().peer })
+    }
+
     pub(super) fn draw_peer(&self, world: &mut Context<'_>) -> Pid {
         self.links[world.rng.usize(..self.links.len())].peer
     }
