@@ -50,7 +50,7 @@ run_parts() {
         fi
     done
 
-    # Only the simulations begin at this seed. The other tests keep their usual ones, so the variable must not reach them.
+    # Only the parts that ask for it begin at this seed. The other tests keep their usual ones, so the variable must not reach them.
     first_seed=${SIMULATION_SEED:-$((RANDOM * 32768 + RANDOM))}
     unset SIMULATION_SEED
 

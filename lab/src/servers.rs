@@ -41,6 +41,10 @@ impl Servers {
         if env::var_os("LAB_KEYS").is_some() { self.with_keys() } else { self }
     }
 
+    pub fn has_keys(&self) -> bool {
+        self.has_keys
+    }
+
     pub fn url(&self, pid: Pid) -> &str {
         &self.urls[&pid.as_u32()]
     }

@@ -9,14 +9,14 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{self, ChildStdout, Command, Stdio};
+use std::process::{self, ChildStdout, Command, ExitStatus, Stdio};
 use std::thread::{self, JoinHandle};
 use std::{env, panic};
 
 use anyhow::{Context, Result, ensure};
 use harness::{BOUND, Process, try_poll};
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -37,9 +37,13 @@ pub struct Worker {
 impl Worker {
     /// Starts a worker. It ends with the calling thread at the latest.
     pub fn spawn(role: &impl Serialize) -> Result<Self> {
+        Self::spawn_by(Command::new(program()), role)
+    }
+
+    /// Starts a worker by a command that runs the [`program`], and passes further arguments to it.
+    pub fn spawn_by(mut command: Command, role: &impl Serialize) -> Result<Self> {
         let (socket, remote) = UnixStream::pair()?;
         socket.set_read_timeout(Some(2 * BOUND))?;
-        let mut command = Command::new(program());
         command.env(ROLE, serde_json::to_string(role)?).stdin(OwnedFd::from(remote));
         command.args(["worker", "--ignored", "--nocapture"]).stdout(Stdio::piped());
         let mut child = command.spawn().context("cannot start a worker")?;
@@ -91,6 +95,16 @@ impl Worker {
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
         Ok(kill(Pid::from_raw(self.process_id().try_into()?), signal)?)
+    }
+
+    /// Sends a signal to the process group that the worker's command leads, as a terminal does.
+    pub fn signal_group(&self, signal: Signal) -> Result<()> {
+        Ok(killpg(Pid::from_raw(self.process_id().try_into()?), signal)?)
+    }
+
+    /// Returns the exit status if the worker has ended.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
+        self.process.exit_status()
     }
 
     /// Kills the worker. Fails if it already exited, so that a kill cannot hide a failure.

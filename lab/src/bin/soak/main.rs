@@ -1,21 +1,23 @@
 //! Runs servers under load and random faults, and checks their guarantees.
 
 mod messages;
+mod services;
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use fastrand::Rng;
 use lab::console::log;
 use lab::worker;
+use serde::{Deserialize, Serialize};
 
-use crate::messages::server::{self, Role};
-
-/// Runs servers under load and random faults, and checks that messages arrive exactly once and in
-/// order. Needs root.
+/// Runs servers under load and random faults, and checks their guarantees. Needs root.
 #[derive(Parser)]
 struct Args {
+    #[arg(default_value = "messages")]
+    workload: Workload,
     /// How long the soak runs
     #[arg(long, value_name = "N", default_value_t = 3.0)]
     minutes: f64,
@@ -24,16 +26,39 @@ struct Args {
     seed: Option<u64>,
 }
 
+/// What the soak runs. This is also the role of its workers.
+#[derive(Clone, Copy, ValueEnum, Serialize, Deserialize)]
+enum Workload {
+    /// Plain servers, whose messages must arrive exactly once and in order
+    Messages,
+    /// Services that call each other, and are stopped by signals and failures
+    Services,
+}
+
 fn main() -> Result<()> {
     match worker::role()? {
-        Some(Role::Server) => server::run(&worker::request()?),
+        Some(Workload::Messages) => messages::server::run(&worker::request()?),
+        Some(Workload::Services) => services::program::run(&worker::request()?),
         None => soak(&Args::parse()),
     }
 }
 
 fn soak(args: &Args) -> Result<()> {
-    let duration = Duration::try_from_secs_f64(args.minutes * 60.0)?;
+    let end = Instant::now() + Duration::try_from_secs_f64(args.minutes * 60.0)?;
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..));
     log(&format!("seed {seed}"));
-    messages::soak(Instant::now() + duration, &mut Rng::with_seed(seed))
+    match args.workload {
+        Workload::Messages => messages::soak(end, &mut Rng::with_seed(seed)),
+        Workload::Services => services::soak(end, seed),
+    }
+}
+
+/// Picks a fault from rows with its weight, and its duration in milliseconds.
+fn choose_fault<F: Copy>(schedule: &[(F, usize, Range<u64>)], random: &mut Rng) -> (F, Duration) {
+    let mut weighted = Vec::new();
+    for entry @ (_, weight, _) in schedule {
+        weighted.extend(vec![entry; *weight]);
+    }
+    let (fault, _, millis) = weighted[random.usize(..weighted.len())];
+    (*fault, Duration::from_millis(random.u64(millis.clone())))
 }

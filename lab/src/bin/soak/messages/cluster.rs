@@ -15,7 +15,8 @@ use parking_lot::Mutex;
 
 use super::audit::Epoch;
 use super::members::{SERVERS, peers_of};
-use super::server::{MAX_MEMORY_BYTES, Report, Request, Role, Setup};
+use super::server::{MAX_MEMORY_BYTES, Report, Request, Setup};
+use crate::Workload;
 
 pub struct Cluster {
     machines: Vec<Machine>,
@@ -76,7 +77,8 @@ impl Cluster {
         }
         let urls = (0..SERVERS).map(|peer| peers[peer].url(peer, &self.machines));
         let servers = Servers::at(urls).with_keys_on_request();
-        let mut worker = self.machines[at].namespace.enter(|| Worker::spawn(&Role::Server))?;
+        let mut worker =
+            self.machines[at].namespace.enter(|| Worker::spawn(&Workload::Messages))?;
         worker.send(&Setup { servers, index: at, generation })?;
         let reports = Arc::clone(&self.reports);
         worker.subscribe(move |report| {

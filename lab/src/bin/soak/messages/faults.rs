@@ -57,12 +57,7 @@ pub enum Repair {
 
 impl Fault {
     pub fn choose(random: &mut Rng) -> (Self, Duration) {
-        let mut weighted = Vec::new();
-        for entry @ (_, weight, _) in &SCHEDULE {
-            weighted.extend(vec![entry; *weight]);
-        }
-        let (fault, _, millis) = weighted[random.usize(..weighted.len())];
-        (*fault, Duration::from_millis(random.u64(millis.clone())))
+        crate::choose_fault(&SCHEDULE, random)
     }
 
     /// Returns whether one server cannot suffer both faults at once.

@@ -37,12 +37,7 @@ pub const MAX_MEMORY_BYTES: usize = {
 /// The `msg_id` of a process's last message.
 const FINAL: i64 = -1;
 
-/// The role of a worker process. It gets its [`Setup`] as its first request.
-#[derive(Serialize, Deserialize)]
-pub enum Role {
-    Server,
-}
-
+/// The first request to a worker.
 #[derive(Serialize, Deserialize)]
 pub struct Setup {
     pub servers: Servers,
