@@ -56,17 +56,8 @@ use crate::message::Envelope;
 /// ## Deadlocks
 ///
 /// The thread that reads the inbox must not wait for an outbox. Otherwise two servers can fill each
-/// other's windows, and each waits for the other to read:
-///
-/// ```
-/// fn serve(mailbox: &raft_cluster::Mailbox) -> Result<(), Box<dyn std::error::Error>> {
-///     for question in mailbox.inbox.iter().filter(|envelope| envelope.is_question()) {
-///         // Wrong, if another thread sends through the same outbox: this can block.
-///         mailbox.outbox.send(question.reply("the answer"))?;
-///     }
-///     Ok(())
-/// }
-/// ```
+/// other's windows, and each waits for the other to read. Even the `send` of a
+/// [`reply`](Envelope::reply) can wait, if another thread sends through the same outbox.
 ///
 /// Two servers also deadlock if each sends more than the buffers between them hold before it begins
 /// to read. Choose one of these solutions:

@@ -93,6 +93,19 @@ impl<'scope> Scope<'scope, '_> {
     ///         Ok(())
     ///     });
     /// }
+    /// # use raft_cluster::{Config, Envelope, Pid, Server, Service, Stop};
+    /// # let (config, timeout) = (Config::local(2), std::time::Duration::from_secs(60));
+    /// # let counter = Service::new(&config, Pid::new(1), Stop::new());
+    /// # std::thread::spawn(|| counter.run(|service| Ok(count_words(service, &mut HashMap::new()))));
+    /// # let (mailbox, client) = Server::start(&config, Pid::new(2))?;
+    /// # for word in ["to", "be", "to"] {
+    /// #     mailbox.outbox.send(Envelope::broadcast(word))?;
+    /// # }
+    /// # client.flush(Pid::new(1), timeout)?;
+    /// # let count = |word| client.asker().ask(Pid::new(1), word, timeout);
+    /// # assert_eq!(count("to")?.msg, "2");
+    /// # assert!(count("or").is_err_and(|error| error.to_string().contains("no such word")));
+    /// # Ok::<(), raft_cluster::BoxError>(())
     /// ```
     #[track_caller]
     pub fn serve(self, handler: impl FnMut(Envelope) -> Result<(), BoxError>) {
