@@ -73,12 +73,6 @@ impl Answering {
         }
     }
 
-    /// Returns the size of the largest answer that can reach a peer, in bytes.
-    pub(crate) fn max_message(&self, peer: Pid) -> u32 {
-        let process = self.askers().get(&peer).copied().flatten();
-        process.map_or(u32::MAX, |process| process.max_message).min(self.max_message)
-    }
-
     /// Prepares a received question for the inbox, by moving its deadline to this server's clock.
     /// Returns `false` if the caller must drop it instead, because the asker's clock, which has
     /// reached `asker_time`, is past the deadline.
@@ -101,16 +95,25 @@ impl Answering {
     /// the sender is no longer a peer. A reply to a question is also useless if the asking server
     /// has ended or restarted, or if the question's deadline has passed.
     pub(crate) fn is_awaited(&self, envelope: &Envelope) -> bool {
-        let Some(process) = self.askers().get(&envelope.from).copied() else { return false };
+        self.reply_limit(envelope).is_some()
+    }
+
+    /// Returns the size of the largest reply that can reach the sender of an envelope, in bytes.
+    /// Returns `None` if no reply [is awaited](Self::is_awaited).
+    pub(crate) fn reply_limit(&self, envelope: &Envelope) -> Option<u32> {
+        let process = self.askers().get(&envelope.from).copied()?;
         let is_gone =
             process.is_some_and(|it| it.has_ended || it.incarnation != envelope.incarnation);
-        !envelope.is_question() || !is_gone && !self.has_expired(envelope)
+        if envelope.is_question() && (is_gone || has_expired(envelope, self.clock.now())) {
+            return None;
+        }
+        Some(process.map_or(u32::MAX, |process| process.max_message).min(self.max_message))
     }
 
     /// Lets an answer leave its outbox. Returns `false` if the caller must drop it instead, because
     /// its question has expired.
-    pub(crate) fn release(&self, answer: &Envelope) -> bool {
-        if !self.has_expired(answer) {
+    pub(crate) fn release(&self, answer: &Envelope, now: Time) -> bool {
+        if !has_expired(answer, now) {
             return true;
         }
         self.count_expired_answer();
@@ -129,13 +132,13 @@ impl Answering {
         std::mem::take(&mut self.expired.lock().unwrap())
     }
 
-    fn has_expired(&self, envelope: &Envelope) -> bool {
-        QuestionId::of(envelope).deadline.has_passed(self.clock.now())
-    }
-
     fn askers(&self) -> MutexGuard<'_, BTreeMap<Pid, Option<Process>>> {
         self.askers.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn has_expired(envelope: &Envelope, now: Time) -> bool {
+    QuestionId::of(envelope).deadline.has_passed(now)
 }
 
 #[cfg(test)]
@@ -179,10 +182,10 @@ mod tests {
 
         clock.set(at(50_300));
         assert!(answering.is_awaited(&question));
-        assert!(answering.release(&question.reply("in time")));
+        assert!(answering.release(&question.reply("in time"), at(50_300)));
         clock.set(at(50_302));
         assert!(!answering.is_awaited(&question));
-        assert!(!answering.release(&question.reply("too late")));
+        assert!(!answering.release(&question.reply("too late"), at(50_302)));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! One call, and the rule by which it chooses a process to ask.
 
+use std::ops::Deref;
+use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -100,12 +102,30 @@ pub(crate) enum OnAbsence {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Route {
     /// In the order of preference.
-    candidates: Box<[Pid]>,
+    candidates: Candidates,
     /// At most one process of each candidate, latest last.
     skipped: Vec<Skipped>,
     pub(super) on_absence: OnAbsence,
     /// Gives `ask` queues of its own, so that the head of each queue is also its oldest.
     has_set: bool,
+}
+
+/// A list of peers. Most calls have only one, and then save an allocation.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Candidates {
+    One(Pid),
+    Several(Box<[Pid]>),
+}
+
+impl Deref for Candidates {
+    type Target = [Pid];
+
+    fn deref(&self) -> &[Pid] {
+        match self {
+            Self::One(pid) => slice::from_ref(pid),
+            Self::Several(pids) => pids,
+        }
+    }
 }
 
 /// A process that could not take the question.
@@ -171,7 +191,11 @@ impl Call {
 impl Route {
     pub(super) fn new(set: SetId, candidates: &[Pid], on_absence: OnAbsence) -> Self {
         let has_set = set != SetId::NONE;
-        Self { candidates: candidates.into(), skipped: Vec::new(), on_absence, has_set }
+        let candidates = match *candidates {
+            [pid] => Candidates::One(pid),
+            _ => Candidates::Several(candidates.into()),
+        };
+        Self { candidates, skipped: Vec::new(), on_absence, has_set }
     }
 
     /// Returns the first candidate that is ready for questions, and was not skipped.
@@ -193,7 +217,7 @@ impl Route {
     /// Returns the error for a call without a target, unless a candidate is worth waiting for.
     pub(super) fn error(&self, call: CallId, own: Pid, peers: &Peers) -> Option<NoAnswer> {
         let mut first_error = None;
-        for &pid in &self.candidates {
+        for &pid in &*self.candidates {
             let Some(peer) = peers.get(&pid) else { continue };
             let error = self.skipped(pid, peer).and_then(|skipped| skipped.error.clone());
             first_error.get_or_insert(error.or_else(|| peer.error_for(pid, call))?);

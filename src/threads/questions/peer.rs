@@ -127,6 +127,10 @@ impl Hasher for NumberHasher {
         self.0 = bytes.iter().fold(self.0, |hash, byte| hash << 8 | u64::from(*byte));
     }
 
+    fn write_u32(&mut self, number: u32) {
+        self.0 = number.into();
+    }
+
     fn finish(&self) -> u64 {
         self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32)
     }
