@@ -1,37 +1,68 @@
-//! Text from outside the library: files as editors save them, and the errors and panics of
-//! applications and peers.
+//! Text from outside the library: the errors and panics of applications and peers.
 
 use std::any::Any;
 use std::error::Error;
+use std::fmt::{self, Display, Formatter, Write};
 use std::iter;
-use std::ops::{Index, RangeFrom};
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
-
-/// Returns a `str` or a `[u8]` without the byte order mark of UTF-8 at its start, if it has one.
-///
-/// Some editors begin a file with this invisible character. [`Config`](crate::Config) and
-/// [`SecretKey`](crate::SecretKey) skip it by themselves. The programs of this repository
-/// call this for their own input.
-pub fn skip_byte_order_mark<T>(text: &T) -> &T
-where
-    T: AsRef<[u8]> + Index<RangeFrom<usize>, Output = T> + ?Sized,
-{
-    if text.as_ref().starts_with(BYTE_ORDER_MARK) { &text[BYTE_ORDER_MARK.len()..] } else { text }
+/// Displays a value on one line, so that text from the network cannot forge a line in a log,
+/// control a terminal, or reorder the text around it.
+pub struct Escaped<'a> {
+    value: &'a dyn Display,
+    escape: Escape,
 }
 
-/// Escapes the control characters in a text from the network, so that it cannot forge a line in a
-/// log, or control a terminal.
-pub(crate) fn escape_control(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() {
-            escaped.extend(character.escape_default());
-        } else {
-            escaped.push(character);
+type Escape = fn(char, &mut Formatter<'_>) -> fmt::Result;
+
+impl<'a> Escaped<'a> {
+    /// Uses escapes such as `\n` and `\u{2028}`.
+    pub fn text(value: &'a dyn Display) -> Self {
+        Self { value, escape: |character, output| character.escape_default().fmt(output) }
+    }
+
+    /// Uses escapes such as `\u2028`, for compact JSON. Its meaning stays the same, because these
+    /// characters can occur only within its strings. Four digits suffice for each.
+    pub fn json(value: &'a dyn Display) -> Self {
+        Self {
+            value,
+            escape: |character, output| write!(output, "\\u{:04x}", u32::from(character)),
         }
     }
-    escaped
+}
+
+impl Display for Escaped<'_> {
+    fn fmt(&self, output: &mut Formatter<'_>) -> fmt::Result {
+        write!(Escaper { output, escape: self.escape }, "{}", self.value)
+    }
+}
+
+/// Escapes while it writes, so that a large message is not copied.
+struct Escaper<'a, 'b> {
+    output: &'a mut Formatter<'b>,
+    escape: Escape,
+}
+
+impl Write for Escaper<'_, '_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let mut written = 0;
+        for (position, character) in text.char_indices() {
+            if needs_escape(character) {
+                self.output.write_str(&text[written..position])?;
+                (self.escape)(character, self.output)?;
+                written = position + character.len_utf8();
+            }
+        }
+        self.output.write_str(&text[written..])
+    }
+}
+
+fn needs_escape(character: char) -> bool {
+    let is_separator = matches!(character, '\u{2028}' | '\u{2029}');
+    let is_bidi_control = matches!(
+        character,
+        '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+    );
+    character.is_control() || is_separator || is_bidi_control
 }
 
 /// Returns the message of an error and all its causes, separated by colons.
@@ -47,5 +78,24 @@ pub(crate) fn describe_panic(payload: &(dyn Any + Send)) -> String {
     match formatted.or(literal) {
         Some(message) => format!("panicked: {message}"),
         None => "panicked".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_and_separators_are_escaped() {
+        let escaped = Escaped::text(&"two\nlines\r \x1b[2J \u{2029}\u{2066}").to_string();
+        assert_eq!(escaped, r"two\nlines\r \u{1b}[2J \u{2029}\u{2066}");
+        assert_eq!(Escaped::json(&"[\"\u{7f}\u{61c}\"]").to_string(), r#"["\u007f\u061c"]"#);
+    }
+
+    #[test]
+    fn the_text_of_any_language_stays_as_it_is() {
+        let text = "ein schöner Tag, שלום, می\u{200c}خواهم, 日本語, 👩\u{200d}💻";
+        assert_eq!(Escaped::text(&text).to_string(), text);
+        assert_eq!(Escaped::json(&text).to_string(), text);
     }
 }

@@ -8,7 +8,6 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::error::{ConfigError, Place};
-use crate::text::skip_byte_order_mark;
 
 /// The size of the largest file. The limit also ends the read of a device such as `/dev/zero`.
 const MAX_FILE_BYTES: usize = 64 << 20;
@@ -43,7 +42,7 @@ pub(super) fn read(path: &Path, place: &Place) -> Result<String, ConfigError> {
 
 /// Returns the JSON value that is the whole text.
 pub(super) fn parse<'a>(text: &'a str, place: &Place) -> Result<&'a RawValue, ConfigError> {
-    let text = skip_byte_order_mark(text);
+    let text = text.trim_prefix('\u{feff}');
     if text.trim().is_empty() {
         let message = format!("{place} is empty; it must be a JSON object with the field `object`");
         return Err(ConfigError::new(message));

@@ -11,7 +11,6 @@ use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
 use super::{KeyError, PublicKey};
-use crate::text::skip_byte_order_mark;
 
 /// The bytes before an Ed25519 key in PKCS#8 (RFC 8410, §7). We build the encoding by hand because
 /// `ring` generates only version 2 of this format, which OpenSSL 3.0 cannot read.
@@ -70,6 +69,7 @@ impl KeyPair {
 /// concatenated.
 fn trim_lines(pem: &[u8]) -> Zeroizing<Vec<u8>> {
     let lines = pem.split(|&byte| byte == b'\n');
-    let lines: Vec<&[u8]> = lines.map(|line| skip_byte_order_mark(line).trim_ascii()).collect();
+    let lines: Vec<&[u8]> =
+        lines.map(|line| line.trim_prefix("\u{feff}".as_bytes()).trim_ascii()).collect();
     Zeroizing::new(lines.join(&b'\n'))
 }

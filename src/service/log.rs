@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::Pid;
-use crate::text::escape_control;
+use crate::text::Escaped;
 use crate::trace::{self, log, warn_loudly};
 
 /// How many lines a [`Throttle`] admits in each [`PERIOD`].
@@ -94,7 +94,7 @@ impl Throttle {
             return None;
         }
         // The first cut only saves the time for escaping a huge text.
-        let line = cut(&escape_control(&cut(&line.to_string())));
+        let line = cut(Escaped::text(&cut(line)));
         Some(if left_out > 0 {
             format!("{line} (after {left_out} such lines that were left out)")
         } else if period.lines == LINES_PER_PERIOD {
@@ -105,8 +105,8 @@ impl Throttle {
     }
 }
 
-fn cut(line: &str) -> String {
-    line.chars().take(MAX_LINE).collect()
+fn cut(line: impl Display) -> String {
+    line.to_string().chars().take(MAX_LINE).collect()
 }
 
 #[cfg(test)]

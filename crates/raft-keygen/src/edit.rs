@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use raft_cluster::{Pid, PublicKey, skip_byte_order_mark};
+use raft_cluster::{Pid, PublicKey};
 use serde_json::value::RawValue;
 
 /// Returns the JSON of a server's field.
@@ -104,7 +104,7 @@ type Object<'a> = BTreeMap<String, &'a RawValue>;
 
 impl<'a> Document<'a> {
     fn parse(text: &'a str) -> Option<Self> {
-        let json = skip_byte_order_mark(text);
+        let json = text.trim_prefix('\u{feff}');
         let file: Object = serde_json::from_str(json).ok()?;
         let object: Object = serde_json::from_str(field(&file, "object")?).ok()?;
         let list = field(&object, "Servers")?;

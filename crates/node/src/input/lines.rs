@@ -2,8 +2,6 @@
 
 use std::io::{self, BufRead};
 
-use raft_cluster::skip_byte_order_mark;
-
 /// The size of the largest message that a server accepts by default.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
@@ -24,7 +22,7 @@ pub fn read(mut input: impl BufRead, mut send: impl FnMut(Vec<u8>)) -> io::Resul
     read_line(&mut input, &mut buffer)?;
     check_format(&buffer)?;
     loop {
-        match skip_byte_order_mark(buffer.as_slice()) {
+        match buffer.trim_prefix("\u{feff}".as_bytes()) {
             [text @ .., b'\r', b'\n'] | [text @ .., b'\n'] => send(text.to_vec()),
             rest => return Ok(rest.to_vec()),
         }

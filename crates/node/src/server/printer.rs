@@ -5,8 +5,7 @@ use std::str;
 use std::time::Instant;
 
 use anyhow::Result;
-use raft_cluster::{Diagnosis, Envelope, Event, PeerChanges, Pid, Recipient, Stats};
-use raft_terminal::{Escaped, EscapedBytes, EscapedJson};
+use raft_cluster::{Diagnosis, Envelope, Escaped, Event, PeerChanges, Pid, Recipient, Stats};
 use serde::Serialize;
 use serde_json::json;
 
@@ -115,7 +114,11 @@ impl Printer {
     }
 
     fn print(&mut self, text: impl Display, event: &str, fields: &[Field]) {
-        if self.json { self.print_json(event, fields) } else { self.stdout.print(Escaped(&text)) }
+        if self.json {
+            self.print_json(event, fields);
+        } else {
+            self.stdout.print(Escaped::text(&text));
+        }
     }
 
     fn print_json(&mut self, event: &str, fields: &[Field]) {
@@ -185,7 +188,19 @@ struct Fields<'a>(&'a [Field<'a>]);
 impl Display for Fields<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         for (name, value) in self.0 {
-            write!(f, r#""{name}":{},"#, EscapedJson(value))?;
+            write!(f, r#""{name}":{},"#, Escaped::json(value))?;
+        }
+        Ok(())
+    }
+}
+
+/// Displays a message on one line. Bytes that are not UTF-8 become escapes such as `\xff`.
+struct EscapedBytes<'a>(&'a [u8]);
+
+impl Display for EscapedBytes<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        for chunk in self.0.utf8_chunks() {
+            write!(f, "{}{}", Escaped::text(&chunk.valid()), chunk.invalid().escape_ascii())?;
         }
         Ok(())
     }

@@ -27,11 +27,10 @@ pub fn read_file(path: &Path, max_mebibytes: usize) -> io::Result<Vec<u8>> {
 /// section. It also refuses a tab at the end of that line. Any line can have a mark if files were
 /// concatenated.
 pub fn trim_pem(pem: &[u8]) -> Vec<u8> {
-    // The client uses this, and must not depend on `raft_cluster::skip_byte_order_mark`.
     let mark = "\u{feff}".as_bytes();
     let lines: Vec<&[u8]> = pem
         .split(|&byte| byte == b'\n')
-        .map(|line| line.strip_prefix(mark).unwrap_or(line).trim_ascii())
+        .map(|line| line.trim_prefix(mark).trim_ascii())
         .collect();
     lines.join(&b'\n')
 }

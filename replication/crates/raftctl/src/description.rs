@@ -5,7 +5,6 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use raft_replica::Pid;
-use raft_replica::raft_cluster::skip_byte_order_mark;
 use serde::{Deserialize, Deserializer};
 
 use crate::args::Location;
@@ -38,7 +37,7 @@ impl Description {
     pub fn read_all(from: &Location) -> Result<Vec<Self>> {
         let mut reader = BufReader::new(backup::open(from)?);
         let start = reader.fill_buf().context("cannot read the description")?;
-        let mark_bytes = start.len() - skip_byte_order_mark(start).len();
+        let mark_bytes = start.len() - start.trim_prefix("\u{feff}".as_bytes()).len();
         reader.consume(mark_bytes);
         let values = serde_json::Deserializer::from_reader(reader).into_iter();
         values.collect::<Result<_, _>>().context("expected the output of `raftctl inspect --json`")
