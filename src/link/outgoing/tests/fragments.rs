@@ -133,8 +133,8 @@ fn each_byte_is_acknowledged_once() {
     let mut acknowledged = Vec::new();
     for (sequence, offset) in [(1, 100), (1, 200), (2, 0), (3, 0)] {
         let progress = partial_ack(3, sequence, offset).received_ack.streams[MAILBOX];
-        let news = outgoing.streams[MAILBOX].acknowledge(&progress, at(0));
-        acknowledged.push(news.arrived_bytes);
+        let outcome = outgoing.streams[MAILBOX].acknowledge(&progress, at(0));
+        acknowledged.push(outcome.arrived_bytes);
     }
     assert_eq!(acknowledged, [100, 100, 50 + FRAME_OVERHEAD, 50 + FRAME_OVERHEAD]);
 }

@@ -16,7 +16,7 @@ use crate::threads::output::{Acknowledged, Output};
 use crate::time::Time;
 
 /// The longest time for which a running process needs to pass news to its output thread.
-const NEWS_DELAY: Duration = Duration::from_millis(20);
+const STATUS_DELAY: Duration = Duration::from_millis(20);
 
 /// What the simulation has observed of one peer, after each turn of the output thread.
 #[derive(Default)]
@@ -55,8 +55,9 @@ impl Process {
             if let Some(at) = waits.lingered_at.filter(|at| *at >= self.paused_until) {
                 waits.lingered += now - at;
             }
-            let has_stayed = waits.present_since.is_some_and(|at| now + NEWS_DELAY >= at + LINGER);
-            if has_stayed || now < added_at + NEWS_DELAY {
+            let has_stayed =
+                waits.present_since.is_some_and(|at| now + STATUS_DELAY >= at + LINGER);
+            if has_stayed || now < added_at + STATUS_DELAY {
                 waits.lingered = Duration::ZERO;
             }
             let availability = peer.availability(own_time);
@@ -74,13 +75,13 @@ impl Process {
     /// Records the acknowledgements of a turn. If a peer has restarted or closed its inbox, the
     /// link also reports the part of a batch that was acknowledged long ago, which does not count.
     pub(super) fn note_acknowledged(&mut self, acknowledged: &[Acknowledged], now: Time) {
-        let arrived_at = self.pauses.last_awake(now.saturating_sub(NEWS_DELAY));
+        let arrived_at = self.pauses.last_awake(now.saturating_sub(STATUS_DELAY));
         for link in self.output.logic.iter().flat_map(Output::links) {
             let peer = link.peer();
             let is_current = |it: &Acknowledged| it.by.is_some() && it.by == peer.process();
             if acknowledged.iter().any(is_current) && !peer.is_inbox_closed() {
                 let waits = self.waits.entry(link.ends().peer).or_default();
-                waits.acknowledged_at = arrived_at.saturating_sub(NEWS_DELAY);
+                waits.acknowledged_at = arrived_at.saturating_sub(STATUS_DELAY);
             }
         }
     }

@@ -23,7 +23,7 @@ impl Bench {
         let options =
             ServerOptions { peers, limits, outbox_capacity: 100, linger: HOUR, ..options() };
         let (server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
-        let mut status = news(8, Presence::Up).status;
+        let mut status = feedback_of(8, Presence::Up).status;
         status.received_ack.of = Some(process(7));
         let mut bench = Self { server, _departures, status, now: at(0), reads_events: false };
         bench.run(1);

@@ -18,7 +18,7 @@ fn server_with_two_peers() -> ServerParts {
         ServerOptions { peers: vec![PEER, THIRD], limits, outbox_capacity: 100, ..options() };
     let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
     for peer in [PEER, THIRD] {
-        tell(&mut server, Feedback { peer, ..news(8, Presence::Up) });
+        tell(&mut server, Feedback { peer, ..feedback_of(8, Presence::Up) });
     }
     server
 }
@@ -32,9 +32,9 @@ fn tell(server: &mut ServerParts, feedback: Feedback) {
     run(server);
 }
 
-/// Returns the news that the peer is up, and has received this many payloads of a stream.
+/// Returns the feedback that the peer is up, and has received this many payloads of a stream.
 fn acknowledgement(peer: Pid, stream: StreamId, payloads: usize) -> Feedback {
-    let mut status = news(8, Presence::Up).status;
+    let mut status = feedback_of(8, Presence::Up).status;
     status.received_ack.of = Some(process(7));
     let next = Position::start_of(Sequence::FIRST.plus(payloads));
     status.received_ack.streams[stream] = Progress::up_to(next);
@@ -154,7 +154,7 @@ fn answers_that_block_their_outbox_hold_up_a_flush_only_while_their_peer_is_up()
     run(&mut server);
     assert_eq!(flush.poll(), None);
 
-    tell(&mut server, news(8, Presence::Down));
+    tell(&mut server, feedback_of(8, Presence::Down));
     assert_eq!(server.output.blocked(NOW).len(), 1);
     assert_eq!(flush.poll(), Some(Ok(())));
 }
@@ -172,7 +172,7 @@ fn a_flush_does_not_wait_for_the_empty_payloads_that_returned_replies_leave_behi
     run(&mut server);
     assert_eq!(flush.poll(), None);
 
-    tell(&mut server, news(9, Presence::Up));
+    tell(&mut server, feedback_of(9, Presence::Up));
     assert_eq!(returned_messages(&server).len(), 3);
     assert_eq!(flush.poll(), Some(Ok(())));
 }
@@ -190,7 +190,8 @@ fn a_flush_waits_for_a_reply_although_the_payload_behind_it_has_become_empty() {
     let flush = server.flusher.begin(PEER, Duration::MAX);
     run(&mut server);
 
-    for mut feedback in [news(8, Presence::Up), acknowledgement(PEER, StreamId::MAILBOX, 1)] {
+    for mut feedback in [feedback_of(8, Presence::Up), acknowledgement(PEER, StreamId::MAILBOX, 1)]
+    {
         feedback.status.max_message = 100;
         tell(&mut server, feedback);
     }
@@ -207,7 +208,7 @@ fn a_response_holds_up_an_open_flush_again_when_its_peer_comes_back() {
     replies.send(reply_of("reply".into())).unwrap();
     let flush = server.flusher.begin(PEER, Duration::MAX);
     run(&mut server);
-    tell(&mut server, news(8, Presence::Down));
+    tell(&mut server, feedback_of(8, Presence::Down));
 
     tell(&mut server, acknowledgement(PEER, StreamId::MAILBOX, 1));
     assert!(!server.output.link().streams().has_unacknowledged_ordinary());

@@ -33,7 +33,7 @@ impl Bench {
     }
 
     fn report(&self, heard_at: Time) {
-        let mut status = news(8, Presence::Up).status;
+        let mut status = feedback_of(8, Presence::Up).status;
         status.heard_at = heard_at;
         status.confirmed_at = heard_at;
         status.ack_to_send.inbox = InboxState::Closed;
