@@ -1,0 +1,121 @@
+//! Derives from what a link has received whether its peer is available, and if not, in which way.
+
+use super::Incoming;
+use super::detector::LastContact;
+use super::process::Process;
+use crate::diagnosis::{Condition, Contact};
+use crate::link::Presence;
+use crate::link::frame::{InboxState, Phase};
+
+impl Incoming {
+    /// Returns whether the peer's current process has announced that it is leaving because its
+    /// work is done, rather than because it was stopped.
+    pub(crate) fn has_finished_sending(&self) -> bool {
+        let goodbye = self.process.as_ref().and_then(Process::standing_goodbye);
+        goodbye.is_some_and(|goodbye| goodbye.phase == Phase::Finished)
+    }
+
+    /// Returns whether the peer cannot send to this server, although it has not finished sending.
+    /// That is so if the peer:
+    ///
+    /// - did not come up in time,
+    /// - has fallen silent or refuses connections,
+    /// - has announced that its process has ended, or that it has removed this server, or
+    /// - has restarted or started late, and has not yet confirmed a frame from this server.
+    ///
+    /// This server gives such a peer a limited time to come back, for example by restarting. A slow
+    /// shutdown must not use up that time, so shutting down is not on the list.
+    pub(crate) fn cannot_send(&self) -> bool {
+        match self.presence() {
+            _ if self.has_finished_sending() => false,
+            Presence::Awaited => self.detector.was_absent(),
+            Presence::Up | Presence::OneWay | Presence::Left => {
+                self.is_disconnected() || self.is_unreached_since_start()
+            }
+            Presence::Down | Presence::Gone => true,
+        }
+    }
+
+    /// Returns whether the peer has restarted or started late, and has not yet confirmed a frame
+    /// from this server.
+    ///
+    /// This server gives up on a missing peer after a timeout. A restart alone does not reset that
+    /// timer, or an unreachable peer could keep this server waiting forever.
+    pub(crate) fn is_unreached_since_start(&self) -> bool {
+        let Some(process) = &self.process else { return false };
+        let is_late_or_restarted = self.detector.was_absent() || !self.replaced.is_empty();
+        is_late_or_restarted && !process.knows_this_process
+    }
+
+    /// Returns the facts that help to explain why the peer is unavailable: its condition, and when
+    /// frames last got through in each direction.
+    pub(crate) fn contact(&self) -> Contact {
+        let LastContact { heard_at, confirmed_at } = self.detector.actual_contact();
+        Contact {
+            condition: self.condition(),
+            heard_at,
+            confirmed_at,
+            is_replaced: self.is_replaced(),
+        }
+    }
+
+    /// Returns whether the peer knew this process, and now addresses its frames to a newer one.
+    fn is_replaced(&self) -> bool {
+        let Some(process) = &self.process else { return false };
+        process.knows_this_process && process.received_ack.of > Some(self.ends.incarnation)
+    }
+
+    /// Returns in which way the peer is unavailable, or `None` if it is available.
+    fn condition(&self) -> Option<Condition> {
+        let presence = self.presence();
+        let Some(process) = self.process.as_ref().filter(|_| presence != Presence::Awaited) else {
+            return Some(Condition::NeverAnswered);
+        };
+        let inbox = process.received_ack.inbox;
+        let goodbye = process.standing_goodbye().map(|goodbye| goodbye.phase);
+        if inbox == InboxState::Removed || goodbye == Some(Phase::Running) {
+            return Some(Condition::Removed);
+        }
+        // Check for a broken link first. A peer that hears nothing from this server may give up and
+        // exit. Reporting only that exit (`Condition::Stopped`) would hide the real cause.
+        if self.detector.lacks_confirmation() || self.is_unreached_since_start() {
+            let is_heard = presence.is_heard() && !self.is_disconnected();
+            return Some(if is_heard { self.unconfirmed_condition() } else { Condition::Down });
+        }
+        let has_closed_inbox = inbox != InboxState::Open;
+        match goodbye {
+            Some(Phase::Finished) if has_closed_inbox => Some(Condition::Finished),
+            Some(Phase::Stopping) => Some(Condition::Stopped),
+            _ if self.is_disconnected() => Some(Condition::Stopped),
+            _ if !presence.is_heard() => Some(Condition::Down),
+            _ if has_closed_inbox => Some(Condition::InboxClosed),
+            _ if !process.knows_this_process => Some(self.unconfirmed_condition()),
+            _ => None,
+        }
+    }
+
+    /// Returns the condition of a peer that is heard, but does not confirm this server's frames.
+    /// That is normal for a new process, until this server has had time to connect to it.
+    fn unconfirmed_condition(&self) -> Condition {
+        if self.detector.lacks_confirmation() {
+            Condition::OneWay
+        } else if self.replaced.is_empty() {
+            Condition::NewlyUp
+        } else {
+            Condition::Restarted
+        }
+    }
+
+    /// Returns whether the peer's current process has announced that it has ended, or that it has
+    /// removed this server from its configuration.
+    fn is_disconnected(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.received_ack.inbox.is_disconnected())
+    }
+
+    /// Returns whether the peer's current process has closed its inbox, and has told this process.
+    pub(crate) fn has_peer_closed_inbox(&self) -> bool {
+        let Some(process) = &self.process else { return false };
+        let ack = &process.received_ack;
+        ack.inbox.is_closed_for_good() && ack.of == Some(self.ends.incarnation)
+    }
+}
