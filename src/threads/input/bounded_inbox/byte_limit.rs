@@ -1,0 +1,119 @@
+//! Limits the memory that the envelopes in the inbox keep alive.
+
+use std::collections::VecDeque;
+
+use super::channel::Channel;
+use super::drop_checks::DropChecks;
+use crate::time::Time;
+
+/// The limit in bytes. As long as the inbox holds less, it accepts a whole batch or message of any
+/// size, so it can exceed the limit.
+#[derive(Debug)]
+pub(super) struct ByteLimit {
+    /// The received batches and single envelopes that count against `limit`. A batch stops counting
+    /// when the application reads its last envelope. The entries are sorted in the order in which
+    /// they will stop counting.
+    buffers: VecDeque<Buffer>,
+    /// How many bytes the envelopes in the inbox keep in memory. An envelope that arrived in a
+    /// batch keeps the whole batch in memory.
+    pub(super) bytes: usize,
+    limit: usize,
+    /// `None` while the application keeps up with its inbox.
+    drop_checks: Option<DropChecks>,
+}
+
+/// The memory of one received payload, which is a batch of messages or a single one. The messages
+/// are slices of that memory, so even the smallest one keeps all of it alive.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Buffer {
+    bytes: usize,
+    /// The position of this buffer's last envelope among all envelopes that ever entered the inbox.
+    /// For example, 100 means that the buffer stops counting against the byte limit after the
+    /// application's 100th read. The value also identifies the buffer, because no two buffers in
+    /// the inbox share a position.
+    released_after: u64,
+}
+
+impl Buffer {
+    /// Creates the record for a payload of `bytes`, none of whose envelopes is in the inbox yet.
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self { bytes, released_after: 0 }
+    }
+}
+
+impl ByteLimit {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { buffers: VecDeque::new(), bytes: 0, limit, drop_checks: None }
+    }
+
+    /// Returns whether envelopes of `buffer` may enter the inbox.
+    ///
+    /// The limit has two exceptions. If part of a batch is in the inbox, the rest may follow,
+    /// because the whole batch is already counted. An occasional [drop check](DropChecks) also
+    /// tests whether the application has dropped the inbox.
+    pub(super) fn admits(&mut self, buffer: Buffer, channel: &Channel, now: Time) -> bool {
+        if !self.is_reached(channel) || self.position(buffer).is_some() {
+            return true;
+        }
+        let is_check_due = self.drop_checks.get_or_insert(DropChecks::FIRST).poll(now);
+        is_check_due && self.may_check_for_drop(channel)
+    }
+
+    /// Returns whether a small message that trickles past the limit stays within half of a second
+    /// window. The other half is left for the drop checks.
+    pub(super) fn admits_trickle(&self, bytes: usize) -> bool {
+        (self.bytes + bytes) / 3 <= self.limit / 2
+    }
+
+    /// Returns whether the unread envelopes have reached the limit. An empty inbox never has, even
+    /// if the limit is 0.
+    pub(super) fn is_reached(&mut self, channel: &Channel) -> bool {
+        if self.bytes >= self.limit {
+            self.release(channel.taken());
+        }
+        self.bytes >= self.limit && !self.buffers.is_empty()
+    }
+
+    /// Returns whether memory allows another check of whether the application has dropped the
+    /// inbox.
+    ///
+    /// Each check puts envelopes into an inbox that is already over its byte limit. A dropped inbox
+    /// rejects them with an error, but a live inbox grows. So the checks stop at twice the limit,
+    /// and a dropped inbox then goes unnoticed. A single huge message still leaves room for one.
+    ///
+    /// The channel also limits the number of envelopes. At that limit a send fails and takes no
+    /// memory, so the checks may continue.
+    pub(super) fn may_check_for_drop(&self, channel: &Channel) -> bool {
+        let has_space = self.bytes < self.limit.saturating_mul(2) || self.buffers.len() == 1;
+        has_space || !channel.has_capacity()
+    }
+
+    /// Counts `buffer` until the application has taken the first `entered` envelopes.
+    ///
+    /// If only some of its envelopes fit, this is called again for the rest. The buffer still
+    /// counts only once.
+    pub(super) fn charge(&mut self, buffer: &mut Buffer, entered: u64) {
+        match self.position(*buffer) {
+            Some(index) => {
+                self.buffers.remove(index);
+            }
+            None => self.bytes += buffer.bytes,
+        }
+        buffer.released_after = entered;
+        self.buffers.push_back(*buffer);
+    }
+
+    /// Stops counting each buffer whose envelopes are among the first `taken`.
+    pub(super) fn release(&mut self, taken: u64) {
+        while let Some(buffer) = self.buffers.pop_front_if(|buffer| buffer.released_after <= taken)
+        {
+            self.drop_checks = self.drop_checks.and_then(DropChecks::after_read);
+            self.bytes -= buffer.bytes;
+        }
+    }
+
+    fn position(&self, buffer: Buffer) -> Option<usize> {
+        let key = |counted: &Buffer| counted.released_after;
+        self.buffers.binary_search_by_key(&buffer.released_after, key).ok()
+    }
+}

@@ -1,0 +1,64 @@
+//! Keeps answers and expired questions out of the inbox.
+
+use std::sync::Arc;
+
+use crate::message::{Delivery, Envelope, Role};
+use crate::threads::answering::Answering;
+use crate::threads::questions::{End, Questions};
+use crate::threads::shared::Shared;
+use crate::time::Time;
+
+/// Decides where an envelope goes that is not an ordinary message.
+#[derive(Debug)]
+pub(crate) struct Router {
+    questions: Arc<Questions>,
+    answering: Arc<Answering>,
+}
+
+impl Router {
+    pub(super) fn new(shared: &Shared) -> Self {
+        Self { questions: Arc::clone(&shared.questions), answering: Arc::clone(&shared.answering) }
+    }
+
+    /// Returns the envelope as the application should get it, if it belongs into the inbox. An
+    /// answer goes to its call instead. A question is dropped if it has expired by `peer_time`, a
+    /// time on its sender's clock.
+    #[inline]
+    pub(super) fn route(&self, mut envelope: Envelope, peer_time: Time) -> Option<Envelope> {
+        if envelope.role.answers() {
+            self.questions.lock().answer(envelope);
+            return None;
+        }
+        // The sender's options must not apply if the application forwards the envelope.
+        envelope.delivery = Delivery::NONE;
+        if envelope.is_question() {
+            return self.answering.admit(&mut envelope, peer_time).then_some(envelope);
+        }
+        envelope.role = Role::EXPENDABLE;
+        Some(envelope)
+    }
+
+    /// Passes answers to their calls under one lock, which the callers compete for. Returns the first
+    /// envelope that is not an answer.
+    pub(crate) fn route_answers(
+        &self,
+        envelopes: impl Iterator<Item = Envelope>,
+    ) -> Option<Envelope> {
+        let mut calls = self.questions.lock();
+        for envelope in envelopes {
+            if !envelope.role.answers() {
+                return Some(envelope);
+            }
+            calls.answer(envelope);
+        }
+        None
+    }
+}
+
+impl Drop for Router {
+    /// Ends all calls, because no answer can reach them any more. Unless a thread of the server has
+    /// failed, they have ended already, with a better reason.
+    fn drop(&mut self) {
+        self.questions.lock().end(End::Failed);
+    }
+}
