@@ -23,5 +23,6 @@ need_ansible() {
     if [ -x "$tools/bin/ansible-lint" ]; then return; fi
     python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv
     python3 -m venv "$tools"
+    # 2.19 is the oldest version that the playbooks promise to support, and the last one for Debian 12's Python 3.11.
     "$tools/bin/pip" install --quiet --disable-pip-version-check 'ansible-core==2.19.*' 'ansible-lint==27.*'
 }
