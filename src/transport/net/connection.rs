@@ -29,7 +29,7 @@ pub(crate) trait Opener: Send + Sync {
     ) -> Result<Box<dyn Connection>, OpenError>;
 }
 
-/// A connection whose handshake succeeded.
+/// A connection whose handshake succeeded. Once it is lost, the caller neither polls nor sends.
 pub(crate) trait Connection: Send {
     /// Does any pending work, such as writing buffered frames. Returns whether the connection is
     /// still open.
@@ -37,7 +37,9 @@ pub(crate) trait Connection: Send {
 
     /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the connection
     /// needs to be polled earlier, the transport wakes the output thread.
-    fn poll_timeout(&self) -> Option<Time>;
+    fn poll_timeout(&self) -> Option<Time> {
+        None
+    }
 
     /// Returns whether `keys` still contains the TLS keys with which both ends authenticated this
     /// connection.

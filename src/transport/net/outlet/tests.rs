@@ -73,10 +73,6 @@ impl Connection for IdleConnection {
         true
     }
 
-    fn poll_timeout(&self) -> Option<Time> {
-        None
-    }
-
     fn matches(&self, _keys: &Keyring) -> bool {
         false
     }
