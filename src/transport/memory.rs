@@ -51,10 +51,10 @@ pub(crate) struct Owner {
 #[cfg(test)]
 pub(crate) type Departures = Receiver<Sent>;
 
+#[cfg(test)]
 impl MemoryOutlet {
     /// Creates a fake connection that puts every outgoing frame into the returned channel.
     /// Connection attempts always succeed.
-    #[cfg(test)]
     pub(crate) fn new() -> (Self, Departures) {
         let (sender, departures) = unbounded();
         let (notify, _) = bounded(1);
@@ -65,24 +65,16 @@ impl MemoryOutlet {
             }
             sender.send(sent).map_err(|_| io::ErrorKind::BrokenPipe.into())
         };
-        (Self::over(send, events), departures)
+        (Self { send: Box::new(send), events }, departures)
     }
 
     /// Creates a fake connection that puts every outgoing frame into the returned channel. The
     /// simulation decides whether connection attempts succeed and when connections break, and
     /// reports this through `events`.
-    #[cfg(test)]
     pub(crate) fn simulated(events: Receiver<ConnectionEvent>) -> (Self, Departures) {
         let (sender, departures) = unbounded();
         let send = move |sent| sender.send(sent).map_err(|_| io::ErrorKind::BrokenPipe.into());
-        (Self::over(send, events), departures)
-    }
-
-    pub(crate) fn over(
-        send: impl FnMut(Sent) -> io::Result<()> + Send + 'static,
-        events: Receiver<ConnectionEvent>,
-    ) -> Self {
-        Self { send: Box::new(send), events }
+        (Self { send: Box::new(send), events }, departures)
     }
 }
 
@@ -165,13 +157,6 @@ impl MemoryInlet {
         let inlet = Self { arrivals, wake_ups, _address: None };
         (inlet, MemoryWaker(waker), network)
     }
-
-    /// Stores `address`, a guard that keeps the server's address registered in the network. The
-    /// address is released when `self` is dropped.
-    #[cfg(feature = "testing")]
-    pub(crate) fn listening_at(self, address: impl Send + 'static) -> Self {
-        Self { _address: Some(Box::new(address)), ..self }
-    }
 }
 
 impl Arrivals {
@@ -209,10 +194,8 @@ impl Inlet for MemoryInlet {
         let mut select = Select::new();
         select.recv(&self.arrivals);
         select.recv(&self.wake_ups);
-        match timeout {
-            Some(timeout) => drop(select.ready_timeout(timeout)),
-            None => drop(select.ready()),
-        }
+        // The caller checks for itself whether a frame has arrived.
+        let _ = select.ready_timeout(timeout.unwrap_or(Duration::MAX));
         let _ = self.wake_ups.try_recv();
         Ok(())
     }

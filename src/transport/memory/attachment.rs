@@ -1,6 +1,7 @@
 //! Connects one server to the simulated network.
 
 use std::io;
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use crossbeam_channel::{Sender, bounded};
@@ -9,7 +10,7 @@ use super::driver::Driver;
 use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
-use crate::transport::memory::network::{ConnectionId, Ends, Route};
+use crate::transport::memory::network::{Ends, Route};
 use crate::transport::memory::{MemoryInlet, MemoryOutlet, Owner, Sent};
 use crate::transport::{Binding, Dialer, Outlet};
 
@@ -22,25 +23,15 @@ pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Bindin
     network.check()?;
     network.with(|network, _| network.listen(address, arrivals))?;
     let (notify, notified) = bounded(1);
-    let address = Listening { network: network.clone(), url };
+    let listening = DropGuard::new(network.clone(), move |network| {
+        network.with(|network, _| network.stop_listening(&url));
+    });
     Ok(Binding {
         dialer: Box::new(NetworkDialer { network: network.clone(), own, notify }),
-        inlet: Box::new(inlet.listening_at(address)),
+        inlet: Box::new(MemoryInlet { _address: Some(Box::new(listening)), ..inlet }),
         waker: Box::new(waker),
         notified,
     })
-}
-
-/// A guard that removes the server's url from the network when the guard is dropped.
-struct Listening {
-    network: Driver,
-    url: Arc<str>,
-}
-
-impl Drop for Listening {
-    fn drop(&mut self) {
-        self.network.with(|network, _| network.stop_listening(&self.url));
-    }
 }
 
 /// Connects a server to its peers.
@@ -59,30 +50,17 @@ impl Dialer for NetworkDialer {
             owner,
         };
         let id = self.network.with(|network, _| network.add(ends));
-        let connection = ConnectionHandle { network: self.network.clone(), id };
-        Box::new(MemoryOutlet::over(move |sent| connection.take(sent), events))
-    }
-}
-
-/// A handle to the connection to one peer. Dropping the handle removes the connection from the
-/// network.
-struct ConnectionHandle {
-    network: Driver,
-    id: ConnectionId,
-}
-
-impl ConnectionHandle {
-    fn take(&self, sent: Sent) -> io::Result<()> {
-        self.network.with(|network, now| match sent {
-            Sent::Frame(frame) => network.send(self.id, &frame, now),
-            Sent::Connect => network.connect(self.id, now),
+        // The connection exists for as long as the outlet does.
+        let network = DropGuard::new(self.network.clone(), move |network| {
+            network.with(|network, _| network.remove(id));
         });
-        Ok(())
-    }
-}
-
-impl Drop for ConnectionHandle {
-    fn drop(&mut self) {
-        self.network.with(|network, _| network.remove(self.id));
+        let send = move |sent: Sent| -> io::Result<()> {
+            network.with(|network, now| match sent {
+                Sent::Frame(frame) => network.send(id, &frame, now),
+                Sent::Connect => network.connect(id, now),
+            });
+            Ok(())
+        };
+        Box::new(MemoryOutlet { send: Box::new(send), events })
     }
 }
