@@ -1,10 +1,9 @@
 //! Locks the paths of `ipc://` urls.
 
+use std::fs::{File, TryLockError};
 use std::io;
-use std::os::fd::OwnedFd;
 
-use rustix::fs::{FlockOperation, Mode, OFlags, flock, open};
-use rustix::io::Errno;
+use rustix::fs::{Mode, OFlags, open};
 
 use crate::endpoint::Endpoint;
 
@@ -18,7 +17,7 @@ use crate::endpoint::Endpoint;
 /// The lock file is never removed. Otherwise two servers could both hold the lock: one on the
 /// removed file, which it had already opened, and the other on a new file at the same path.
 #[derive(Debug)]
-pub(crate) struct PathLock(OwnedFd);
+pub(crate) struct PathLock(File);
 
 impl PathLock {
     /// Takes the lock. Returns `None` if the url contains no path.
@@ -33,16 +32,18 @@ impl PathLock {
         // Make the file accessible only to its owner, so that no other user can take the lock. Do
         // not follow a symbolic link.
         let flags = OFlags::CREATE | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let failed = |error: io::Error, action: &str| {
+            io::Error::new(error.kind(), format!("`{path}` cannot be {action}: {error}"))
+        };
         let file = open(&path, flags, Mode::RUSR | Mode::WUSR);
-        let file =
-            file.map_err(|error| with_context(error, &format!("`{path}` cannot be opened")))?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        let file = File::from(file.map_err(|error| failed(error.into(), "opened"))?);
+        match file.try_lock() {
             Ok(()) => Ok(Some(Self(file))),
-            Err(Errno::WOULDBLOCK) => {
+            Err(TryLockError::WouldBlock) => {
                 let message = format!("another server listens there and has locked `{path}`");
                 Err(io::Error::new(io::ErrorKind::AddrInUse, message))
             }
-            Err(error) => Err(with_context(error, &format!("`{path}` cannot be locked"))),
+            Err(TryLockError::Error(error)) => Err(failed(error, "locked")),
         }
     }
 }
@@ -52,13 +53,8 @@ impl Drop for PathLock {
         // Unlock explicitly. Closing the file would not release the lock while a forked child that
         // has not called `exec` yet still has the file open. An error is ignored, because closing
         // the file is the only fallback, and happens next anyway.
-        let _ = flock(&self.0, FlockOperation::Unlock);
+        let _ = self.0.unlock();
     }
-}
-
-fn with_context(error: Errno, what: &str) -> io::Error {
-    let error = io::Error::from(error);
-    io::Error::new(error.kind(), format!("{what}: {error}"))
 }
 
 #[cfg(test)]
