@@ -1,7 +1,7 @@
 //! Transports on real sockets, without links, so that no retransmission can hide a missing event.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::thread;
@@ -144,7 +144,8 @@ fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let poll = Poll::new().unwrap();
     let (notify, _notified) = bounded(1);
     let watcher = Arc::new(Watcher::new(poll.registry().try_clone().unwrap(), notify.clone()));
-    let listener = Listener::bind(&Endpoint::any_port()).unwrap();
+    let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+    let listener = Listener::bind(&any_port.into()).unwrap();
     let own_address = listener.socket().local_addr().unwrap().as_socket().unwrap();
     let acceptor = Acceptor::new(Arc::clone(&keys), addresses.clone(), 0, 0, Instant::now());
     let lookup = Lookup::new(addresses.clone());

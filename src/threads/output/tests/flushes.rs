@@ -108,7 +108,7 @@ fn a_busy_output_thread_names_the_cause_of_a_timeout_before_the_caller_gives_up(
     let flush = server.flusher.begin(PEER, ms(100));
     server.output.turn(NOW + ms(50));
 
-    server.output.turn(NOW + flush.max_wait());
+    server.output.turn(NOW + flush.max_wait);
     let Some(Err(FlushError::TimedOut { blocked_by, .. })) = flush.poll() else {
         panic!("the caller gives up without a cause");
     };
