@@ -74,10 +74,7 @@ impl ServerEntry {
 
     /// Returns the entry as it would be in a file.
     fn into_json(self) -> Value {
-        let mut entry = json!({"mypid": self.pid, "url": self.url});
-        if let Some(listen) = self.listen {
-            entry["listen"] = listen.into();
-        }
+        let mut entry = json!({"mypid": self.pid, "url": self.url, "listen": self.listen});
         if !self.public_keys.is_empty() {
             entry["public_key"] = self.public_keys.iter().map(PublicKey::to_string).collect();
         }
@@ -115,10 +112,7 @@ impl ConfigBuilder {
     pub fn build(self) -> Result<Config, ConfigError> {
         let total = self.entries.len();
         let servers: Vec<_> = self.entries.into_iter().map(ServerEntry::into_json).collect();
-        let mut object = json!({"total": total, "Servers": servers});
-        if let Some(name) = self.cluster {
-            object["cluster"] = name.into();
-        }
+        let object = json!({"total": total, "cluster": self.cluster, "Servers": servers});
         json!({"object": object}).to_string().parse()
     }
 }

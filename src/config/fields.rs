@@ -5,8 +5,7 @@
 
 use std::fmt;
 
-use serde::de::{MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::error::{ConfigError, Place};
@@ -21,7 +20,7 @@ pub(super) fn fields<'a, const N: usize>(
     place: &'a Place,
 ) -> Result<[Field<'a>; N], ConfigError> {
     let names = || format!("`{}`", known.join("`, `"));
-    let Ok(Entries(entries)) = serde_json::from_str(json.get()) else {
+    let Some(entries) = entries(json) else {
         let found = describe(json);
         return Err(place.error(format!("must be an object with {}, not {found}", names())));
     };
@@ -85,36 +84,32 @@ impl<'a> Field<'a> {
     }
 }
 
-/// All fields of an object in their order, not yet parsed.
-struct Entries<'a>(Vec<(String, &'a RawValue)>);
+/// Returns all fields of an object in their order, not yet parsed, or `None` for any other value.
+fn entries(json: &RawValue) -> Option<Vec<(String, &RawValue)>> {
+    serde_json::Deserializer::from_str(json.get()).deserialize_map(EntriesVisitor).ok()
+}
 
-impl<'de> Deserialize<'de> for Entries<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct EntriesVisitor;
+struct EntriesVisitor;
 
-        impl<'de> Visitor<'de> for EntriesVisitor {
-            type Value = Entries<'de>;
+impl<'de> Visitor<'de> for EntriesVisitor {
+    type Value = Vec<(String, &'de RawValue)>;
 
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut entries = Vec::new();
-                while let Some(entry) = map.next_entry()? {
-                    entries.push(entry);
-                }
-                Ok(Entries(entries))
-            }
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut entries = Vec::new();
+        while let Some(entry) = map.next_entry()? {
+            entries.push(entry);
         }
-
-        deserializer.deserialize_map(EntriesVisitor)
+        Ok(entries)
     }
 }
 
 /// Returns the pid in the entry of a server, if it is present and valid.
 pub(super) fn pid_of(entry: &RawValue) -> Option<Pid> {
-    let Entries(entries) = serde_json::from_str(entry.get()).ok()?;
+    let entries = entries(entry)?;
     let (_, pid) = entries.into_iter().find(|(name, _)| name.eq_ignore_ascii_case("mypid"))?;
     serde_json::from_str(pid.get()).ok()
 }
