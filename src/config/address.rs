@@ -150,7 +150,7 @@ fn name_or_ipv4_host(text: &str) -> Result<Host, UrlError> {
     }
     // Allow a trailing dot, as in `db.example.`. It tells the resolver not to append its search
     // domains.
-    let name = text.strip_suffix('.').unwrap_or(text);
+    let name = text.trim_suffix('.');
     if !is_name(name) {
         return Err(UrlError::InvalidHost { host: text.to_owned() });
     }

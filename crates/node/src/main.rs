@@ -37,7 +37,7 @@ fn main() -> ExitCode {
             if error.is::<OutputError>() { Exit::Incomplete } else { Exit::CannotStart }
         }),
         Err(error) if error.use_stderr() => {
-            warn(error.to_string().trim_start_matches("error: ").trim_end());
+            warn(error.to_string().trim_prefix("error: ").trim_end());
             Exit::CannotStart
         }
         Err(help) => help.print().map_or(Exit::Incomplete, |()| Exit::Success),
