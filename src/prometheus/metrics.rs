@@ -48,13 +48,13 @@ fn each_time(stats: &Stats, value: fn(&PeerStats) -> Option<Duration>) -> Vec<Sa
 }
 
 /// Returns several samples for each peer: one for each value of a second label, such as `reason`.
-fn each_by<const N: usize>(
+fn each_by<V: ToString, const N: usize>(
     stats: &Stats,
     label: &'static str,
-    values: fn(&PeerStats) -> [(&'static str, u64); N],
+    values: fn(&PeerStats) -> [(V, u64); N],
 ) -> Vec<Sample> {
-    let sample = |peer: &PeerStats, (name, value): (&str, u64)| {
-        ([of(peer), vec![(label, name.to_owned())]].concat(), value as f64)
+    let sample = |peer: &PeerStats, (name, value): (V, u64)| {
+        ([of(peer), vec![(label, name.to_string())]].concat(), value as f64)
     };
     let samples = |peer| values(peer).into_iter().map(move |value| sample(peer, value));
     stats.peers.iter().flat_map(samples).collect()
@@ -96,9 +96,7 @@ pub(super) const METRICS: &[Metric] = &[
     }),
     counter("rejected", "Rejected frames and connections, by reason.", rejected),
     gauge("peer_state", "1 for the current state of the peer, 0 for the others.", |stats| {
-        each_by(stats, "state", |peer| {
-            STATES.map(|(state, name)| (name, (peer.state == state).into()))
-        })
+        each_by(stats, "state", |peer| STATES.map(|state| (state, (peer.state == state).into())))
     }),
     gauge("peer_draining", "1 from the peer's drain until its restart.", |stats| {
         each(stats, |peer| peer.draining.into())
@@ -161,13 +159,8 @@ pub(super) const METRICS: &[Metric] = &[
     }),
 ];
 
-const STATES: [(PeerState, &str); 5] = [
-    (PeerState::Awaited, "awaited"),
-    (PeerState::Up, "up"),
-    (PeerState::OneWay, "one-way"),
-    (PeerState::Down, "down"),
-    (PeerState::Left, "left"),
-];
+const STATES: [PeerState; 5] =
+    [PeerState::Awaited, PeerState::Up, PeerState::OneWay, PeerState::Down, PeerState::Left];
 
 fn rejected(stats: &Stats) -> Vec<Sample> {
     let rejections = &stats.rejections;
