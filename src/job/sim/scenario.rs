@@ -8,7 +8,7 @@ use fastrand::Rng;
 use crate::id::Pid;
 use crate::job::credits::WINDOW;
 use crate::job::protocol::{BLAME_TIME, SENT_DELAY};
-use crate::job::roster::REFUSAL_TIMEOUT;
+use crate::job::roster::CRASH_TIMEOUT;
 use crate::message::Recipient;
 use crate::time::Time;
 
@@ -348,7 +348,7 @@ impl Scenario {
         self.add_harmless_kills(random);
         let start = Time::START + up_to(LATEST_START * 2, random);
         let refuses = random.bool();
-        let longest = if refuses { REFUSAL_TIMEOUT - LONGEST_PAUSE } else { TIMEOUT / 2 };
+        let longest = if refuses { CRASH_TIMEOUT - LONGEST_PAUSE } else { TIMEOUT / 2 };
         for _ in 0..random.u8(..8) {
             let during = start..start + up_to(longest, random);
             self.add_outage(during, refuses, random);

@@ -23,13 +23,13 @@ pub(super) enum Evidence {
     /// This machine cannot send to the address.
     NoRoute,
     /// The address leads to a closed port of this machine.
-    LocalRefusal,
+    LocalClosedPort,
     /// A server with another pid listens on another machine.
     RemoteServer,
     /// No machine answers.
     Silence,
     /// Another machine answers, but its port is closed.
-    RemoteRefusal,
+    RemoteClosedPort,
     /// A process accepts the connection, but does not complete the handshake.
     Listener,
     /// A server answers, but the keys do not match.
@@ -44,8 +44,8 @@ impl Evidence {
         let is_ipv6_loopback = address.as_socket().is_some_and(|it| it.ip() == Ipv6Addr::LOCALHOST);
         match error.kind() {
             _ if is_ipv6_loopback => Self::Ipv6Loopback,
-            io::ErrorKind::ConnectionRefused if is_local(address) => Self::LocalRefusal,
-            io::ErrorKind::ConnectionRefused => Self::RemoteRefusal,
+            io::ErrorKind::ConnectionRefused if is_local(address) => Self::LocalClosedPort,
+            io::ErrorKind::ConnectionRefused => Self::RemoteClosedPort,
             io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => Self::Silence,
             _ => Self::NoRoute,
         }

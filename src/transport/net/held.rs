@@ -45,8 +45,8 @@ impl Held {
     }
 
     /// Returns whether the connection is allowed to queue another frame body of `len` bytes. An
-    /// empty queue admits a body of any size. After one refusal, all bodies are refused until the
-    /// queue is empty, because the peer cannot use them without the refused one.
+    /// empty queue admits a body of any size. Once a body was dropped, no other is admitted until
+    /// the queue is empty, because the peer cannot use later bodies without the dropped one.
     pub(crate) fn admits(&mut self, len: usize) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
         self.full = bytes > 0 && (self.full || bytes.saturating_add(len) > self.limit);

@@ -65,8 +65,8 @@ fn ipv6_networks() -> impl Iterator<Item = (Ipv6Addr, u32)> {
 
 /// Returns whether the filter is the reason why libzmq has failed to accept a connection.
 ///
-/// libzmq reports a refusal like any failure of `accept`, with the `errno` that some earlier call
-/// has left. So this rules out the errors with which accepting really fails.
+/// libzmq reports a filtered connection like any failure of `accept`, with the `errno` of some
+/// earlier call. So this rules out the errors with which accepting really fails.
 pub(super) fn has_refused(errno: i32) -> bool {
     let lacks_resources = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
     let client_has_gone = [Errno::CONNABORTED, Errno::PROTO, Errno::INVAL];

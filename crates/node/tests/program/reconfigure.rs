@@ -156,7 +156,7 @@ fn a_watched_key_is_read_when_it_changes() {
 }
 
 #[test]
-fn the_refusal_to_turn_tls_on_says_to_stop_all_servers() {
+fn the_error_for_turning_tls_on_says_to_stop_all_servers() {
     let site = Site::of(&[1, 2]);
     let server = Terminal::server(&site, 1, &[]);
     site.succeeds("keygen --all");

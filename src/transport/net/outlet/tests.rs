@@ -237,9 +237,9 @@ fn only_the_new_address_counts_once_the_name_has_moved() {
     }
 }
 
-/// The refusals reveal a crash, so they must not wait for the search.
+/// Refused attempts reveal a crash, so they must not wait for the search.
 #[test]
-fn a_slow_search_finds_the_peer_while_refusals_at_its_last_address_are_reported() {
+fn a_slow_search_finds_the_peer_while_failures_at_its_last_address_are_reported() {
     let mut bench = Bench::new();
     let [last, other] = bench.addresses;
     bench.find_peer_at(last);

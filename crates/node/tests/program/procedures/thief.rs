@@ -27,16 +27,17 @@ impl Thief {
         for &victim in victims {
             let site = self.site_with(victim);
             let thief = site.server(self.pid, &["--stay", "--secret-key=."]);
-            let is_refusal = |line: &String| line.contains("does not list the key of this server");
-            cluster.wait_until("the refusal of the old key", |cluster| {
+            let is_rejection =
+                |line: &String| line.contains("does not list the key of this server");
+            cluster.wait_until("the rejection of the old key", |cluster| {
                 let is_fooled = cluster.server(victim).has_printed(&acceptance);
                 assert!(!is_fooled, "server {victim} still accepts the old key");
-                thief.stdout.unread().iter().any(is_refusal)
+                thief.stdout.unread().iter().any(is_rejection)
             });
         }
     }
 
-    /// Prepares the thief's files. They list only one peer, because a refusal names no peer.
+    /// Prepares the thief's files. They list only one peer, because a rejection names no peer.
     fn site_with(&self, victim: u32) -> Site {
         let site = Site::empty();
         let url = self.config.url(Pid::new(victim)).unwrap().to_owned();
