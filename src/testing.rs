@@ -230,7 +230,7 @@ impl Network {
         self.change(&both_ways(a, b), move |faults| faults.delay = range.clone());
     }
 
-    /// Loses this share of the frames between two servers, from 0.0 to 1.0, in both directions.
+    /// Drops this share of the frames between two servers, from 0.0 to 1.0, in both directions.
     pub fn lose(&self, a: Pid, b: Pid, share: f64) {
         self.change(&both_ways(a, b), move |faults| faults.loss = share);
     }

@@ -12,8 +12,8 @@ use super::error::{ConfigError, Place};
 /// The size of the largest file. The limit also ends the read of a device such as `/dev/zero`.
 const MAX_FILE_BYTES: usize = 64 << 20;
 
-/// Text that people take for JSON, by its possible beginnings, and the advice for it. The parser
-/// would only say what it has expected instead.
+/// Common mistakes in JSON: how each can begin, and the advice for it. The parser would only say
+/// what it expected instead.
 const MISTAKES: [(&[&str], &str); 4] = [
     (&["//", "/*", "#"], "JSON has no comments; remove this one"),
     (&["NaN", "Infinity"], "JSON has no NaN or Infinity; write a number, a string or `null`"),

@@ -69,11 +69,11 @@ fn no_message_overtakes_the_news_of_a_gap() {
 }
 
 #[test]
-fn a_fast_reader_gets_its_backlog_in_growing_portions() {
+fn a_fast_reader_gets_its_backlog_in_growing_chunks() {
     run_seeds(seed_count(500) / 50, |seed| {
         simulate(seed, Scenario::draw_fast_reader, |world| {
-            let portion = world.closure(Pid::new(1)).fullest_inbox;
-            assert!(portion >= 64, "the inbox has held at most {portion} messages");
+            let chunk = world.closure(Pid::new(1)).fullest_inbox;
+            assert!(chunk >= 64, "the inbox has held at most {chunk} messages");
         });
     });
 }

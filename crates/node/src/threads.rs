@@ -16,7 +16,7 @@ pub fn spawn<T: Send + 'static>(
 
 type Task<T> = Box<dyn FnOnce() -> T + Send>;
 
-/// A thread that runs already, and waits for its task. It ends if this value is dropped.
+/// A thread that is already running, and waits for its task. It ends if this value is dropped.
 ///
 /// A program reserves its threads before it starts a server, so that it cannot fail afterwards.
 pub struct Reserved<T> {

@@ -24,7 +24,8 @@ pub(super) fn with_field(text: &str, pid: Pid, name: &str, json: &str) -> Option
 }
 
 /// Gives a field of a JSON object this JSON, and keeps all other bytes. The name is
-/// case-insensitive, and a new field becomes the last one. Returns `None` if `object` is no object.
+/// case-insensitive, and a new field becomes the last one. Returns `None` if `object` is not a JSON
+/// object.
 pub fn object_with_field(object: &str, name: &str, json: &str) -> Option<String> {
     let object = object.trim();
     let fields: Object = serde_json::from_str(object).ok()?;

@@ -8,7 +8,7 @@ use crate::message::Envelope;
 use crate::time::Time;
 
 /// The outbox counts as blocked once a credit has waited in it for this long.
-const PATIENCE: Duration = Duration::from_millis(10);
+const BLOCKED_AFTER: Duration = Duration::from_millis(10);
 
 /// The credits that wait in the outbox of the server's mailbox.
 ///
@@ -63,7 +63,8 @@ impl QueuedCredits {
 
     /// Returns the credits that wait in a blocked outbox, each with its recipient.
     pub(super) fn blocked(&self, now: Time) -> Vec<(Pid, Envelope)> {
-        let is_blocked = self.entries.front().is_some_and(|&(_, since)| now - since >= PATIENCE);
+        let is_blocked =
+            self.entries.front().is_some_and(|&(_, since)| now - since >= BLOCKED_AFTER);
         if !is_blocked {
             return Vec::new();
         }

@@ -216,11 +216,11 @@ impl<Id: Copy + Ord> Pool<Id> {
             return None;
         }
         let candidates = self.queues.values_mut().filter_map(|queue| {
-            let rivals = queue.len();
+            let count = queue.len();
             let slot = queue.iter_mut().find(|slot| slot.is_readable)?;
-            Some((rivals, slot))
+            Some((count, slot))
         });
-        let (_, slot) = candidates.min_by_key(|(rivals, slot)| (*rivals, slot.deadline))?;
+        let (_, slot) = candidates.min_by_key(|(count, slot)| (*count, slot.deadline))?;
         slot.is_readable = false;
         Some(slot.id)
     }
