@@ -42,7 +42,6 @@ pub(crate) struct CallLimits {
 }
 
 impl CallLimits {
-    /// A peer has space for 256 answers, however large they are.
     pub(crate) const DEFAULT: Self = Self { max_in_flight: 256, work_budget: 1_000 };
 }
 
