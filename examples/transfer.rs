@@ -138,9 +138,7 @@ fn receive(config: &Config, path: &Path) -> Result<(), BoxError> {
     // A later failure loses nothing, because the sender repeats its question.
     let (mailbox, server) = Server::start(config, RECEIVER)?;
     let asker = server.asker();
-    let mut part_path = path.as_os_str().to_owned();
-    part_path.push(".part");
-    let part_path = Path::new(&part_path);
+    let part_path = &path.with_added_extension("part");
     let mut part = open_part(part_path)
         .map_err(|error| format!("cannot open {}: {error}", part_path.display()))?;
     let (mut stored, mut hasher) = hash(&part)?;

@@ -50,7 +50,7 @@ fn count_locally(text: impl BufRead) -> Result<HashMap<String, u64>, BoxError> {
     for line in text.lines() {
         let line = line?;
         // Some editors begin a file with a byte order mark.
-        let line = line.strip_prefix('\u{feff}').unwrap_or(&line);
+        let line = line.trim_prefix('\u{feff}');
         for word in line.split_whitespace() {
             *counts.entry(word.to_owned()).or_insert(0) += 1;
         }

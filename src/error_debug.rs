@@ -8,7 +8,7 @@ use std::fmt::{self, Debug, Formatter};
 use crate::text::with_causes;
 use crate::{
     AnswerError, AskError, ConfigError, FlushError, JobError, KeyError, KeyFileError, LossError,
-    NoAnswer, ReconfigureError, StartError,
+    NoAnswer, ReconfigureError, ServiceError, StartError,
 };
 
 macro_rules! print_with_causes {
@@ -32,5 +32,6 @@ print_with_causes!(
     LossError,
     NoAnswer,
     ReconfigureError,
+    ServiceError,
     StartError,
 );

@@ -88,7 +88,7 @@ fn blocks(file: &Path) -> Vec<Block> {
         for line in lines.by_ref().take_while(|line| !line.ends_with("```")) {
             let line = if is_rust { documentation(line).unwrap_or_default() } else { line };
             // Rustdoc hides the lines that begin with `#`, but compiles them.
-            code += line.strip_prefix("# ").unwrap_or(line);
+            code += line.trim_prefix("# ");
             code += "\n";
         }
         let subject = if is_rust { next_item(lines.clone()) } else { heading };

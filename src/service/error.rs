@@ -34,13 +34,6 @@ impl fmt::Display for ServiceError {
     }
 }
 
-/// Prints the message, because `main` and `unwrap` report errors with `Debug`.
-impl fmt::Debug for ServiceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
 impl Error for ServiceError {}
 
 /// Something that stops a service.

@@ -2,6 +2,7 @@
 //! and name those that are stuck.
 
 use std::fmt;
+use std::mem::DropGuard;
 use std::panic::Location;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -59,11 +60,19 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    /// Counts a task as running until the returned entry is dropped.
-    pub(super) fn enter(&self, task: Task) -> Entry<'_> {
+    /// Counts a task as running until the returned guard is dropped.
+    pub(super) fn enter(&self, task: Task) -> impl Send + use<'_> {
         self.running().0.push(task);
         self.changed.notify_all();
-        Entry { tasks: self, task }
+        DropGuard::new(task, |task| self.leave(task))
+    }
+
+    fn leave(&self, task: Task) {
+        let mut running = self.running();
+        if let Some(index) = running.0.iter().position(|other| *other == task) {
+            running.0.swap_remove(index);
+        }
+        self.changed.notify_all();
     }
 
     pub(super) fn running(&self) -> MutexGuard<'_, Running> {
@@ -98,21 +107,5 @@ impl Running {
         let mut names: Vec<String> = tasks.iter().map(Task::to_string).collect();
         names.dedup();
         names.join(" and ")
-    }
-}
-
-/// Ends its task when it is dropped.
-pub(super) struct Entry<'a> {
-    tasks: &'a Tasks,
-    task: Task,
-}
-
-impl Drop for Entry<'_> {
-    fn drop(&mut self) {
-        let mut running = self.tasks.running();
-        if let Some(index) = running.0.iter().position(|task| *task == self.task) {
-            running.0.swap_remove(index);
-        }
-        self.tasks.changed.notify_all();
     }
 }
