@@ -98,10 +98,11 @@ pub struct Mailbox {
     ///
     /// Once every outbox of this server is dropped and empty, the server waits for its peers. An
     /// [`Asker`](crate::Asker) counts as an outbox. The inbox ends as soon as each peer has
-    /// finished sending or is lost. A peer counts as lost after being unavailable for 5 s (by
-    /// default), which makes [`finish`](crate::Server::finish) fail. A peer also counts as finished
-    /// if it has dropped its outboxes because of a failure, so the end of the inbox does not prove
-    /// that you have all its data. For that, run a [`Job`](crate::Job).
+    /// finished sending or is lost. A peer is lost once it has been away for the
+    /// [linger time](crate::Builder::linger), which makes [`finish`](crate::Server::finish) fail.
+    /// A peer also counts as finished if it has dropped its outboxes because of a failure, so the
+    /// end of the inbox does not prove that you have all its data. For that, run a
+    /// [`Job`](crate::Job).
     ///
     /// If you drop the inbox, the server notices only at its next attempt to deliver an envelope.
     /// The server then tells its peers. If a window of messages is unread, that attempt can take
