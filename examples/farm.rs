@@ -175,7 +175,7 @@ fn feed_slot(asker: &Asker, worker: Pid, queue: &Mutex<Queue>, stop: &Stop) {
                 backoff = MAX_PAUSE.min(2 * backoff);
                 pause(backoff, stop);
             }
-            // The worker is away or stopping, so this was no attempt.
+            // The worker is away or stopping, so this does not count as an attempt.
             Err(_) => {
                 lock(queue).put_back(entry);
                 thread::sleep(MIN_PAUSE);

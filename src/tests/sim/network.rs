@@ -121,7 +121,7 @@ impl SimNetwork {
         self.network.stop_listening(&pid.to_string());
         self.network.listen(pid.to_string().into(), listener).unwrap();
         if mistake == Some(Mistake::Key) {
-            // A failed handshake counts as a refusal.
+            // A failed handshake counts as a refused connection.
             self.begin_outage(pid, now);
         } else if let Some(outage) = self.outages.get_mut(&pid) {
             outage.until.get_or_insert(now);

@@ -36,7 +36,7 @@ pub(crate) struct CallLimits {
     /// How many questions of sets may be in flight to one peer. Calls of `ask` do not count, because
     /// threads limit their number.
     pub(crate) max_in_flight: usize,
-    /// How many calls are scheduled, time out or are abandoned while the table sessions locked, so that
+    /// How many calls are scheduled, time out or are abandoned while the table stays locked, so that
     /// neither the heartbeats nor other callers wait long for it.
     pub(crate) work_budget: usize,
 }
@@ -252,7 +252,7 @@ impl Table {
         self.backlog.wake_all();
     }
 
-    /// Records that a peer gets no new questions. Those that are open session open.
+    /// Records that a peer gets no new questions. Those that are open stay open.
     pub(crate) fn note_away(&mut self, pid: Pid) {
         self.set_status(pid, Status::Away);
     }

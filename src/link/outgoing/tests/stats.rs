@@ -22,7 +22,7 @@ fn oldest(outgoing: &Outgoing, millis: u64) -> Option<Duration> {
 /// A link that just measured its round trip.
 fn with_rtt() -> Outgoing {
     let mut outgoing = outgoing();
-    // The window is so large that filling it is no reason to request an acknowledgement.
+    // The window is so large that filling it does not trigger a request for an acknowledgement.
     *outgoing.transmitter.congestion_mut() = CongestionWindow::new(FrameSizes::DEFAULT, 10_000);
     outgoing.handle_status(&ack(1, 1)).unwrap();
     assert_eq!(ack_requests(&mut outgoing, 2), [false]);

@@ -17,7 +17,7 @@ pub(crate) struct Channel {
     sender: Sender<Envelope>,
     entered: u64,
     /// The positions, as counted by `entered`, of the envelopes that are not ordinary messages,
-    /// such as questions. Leaving these unread is no loss.
+    /// such as questions. Leaving these unread does not count as a loss.
     pub(super) expendable: VecDeque<u64>,
     is_draining: bool,
 }

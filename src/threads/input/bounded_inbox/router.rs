@@ -20,7 +20,7 @@ impl Router {
         Self { questions: Arc::clone(&shared.questions), answering: Arc::clone(&shared.answering) }
     }
 
-    /// Returns the envelope as the application should get it, if it belongs into the inbox. An
+    /// Returns the envelope as the application should get it, if it belongs in the inbox. An
     /// answer goes to its call instead. A question is dropped if it has expired by `peer_time`, a
     /// time on its sender's clock.
     #[inline]

@@ -61,7 +61,7 @@ fn a_pause_does_not_count_as_time_in_which_a_reader_was_stuck() {
     bench.report_read(at(4_000));
     assert_eq!(bench.run(at(4_000), at(6_000)), None);
     let gave_up_at = bench.run(at(60_000), at(70_000)).unwrap();
-    // The time for which the thread had planned to sleep is no part of the pause.
+    // The time for which the thread had planned to sleep is not part of the pause.
     assert!((at(62_000)..=at(63_000)).contains(&gave_up_at), "{gave_up_at:?}");
 }
 
