@@ -4,6 +4,19 @@
 //! their congestion windows are rarely the limit, and their runs are short. The servers here have
 //! the real limits, and run for longer than a [`PROBE_INTERVAL`]. Their traffic never ends, and
 //! their slow readers stay slow.
+//!
+//! These tests measure waits instead of checking the guarantees, and have no restarts or changes of
+//! the cluster. They check that:
+//!
+//! - beside floods to a slow reader, a message is overtaken only while it travels or awaits its turn
+//!   at the inbox, and answers keep the rate of the line ([`reader`]);
+//! - on a full line, each flood gets at least half of its share, light traffic waits for at most
+//!   three round trips through its queue, and a probe ends ([`line`]);
+//! - events arrive in time under steady traffic, and so does a message whose only frame was lost
+//!   ([`events`]).
+//!
+//! Scripted cases and random mixes cannot prove that no other mix starves a stream. The simulated
+//! line also lacks TCP's own congestion control.
 
 mod cluster;
 mod events;

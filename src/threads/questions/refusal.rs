@@ -11,7 +11,8 @@ use bytes::Bytes;
 use super::deadline::QuestionId;
 use crate::message::Envelope;
 
-/// The flipped bit. No question of this build has it set.
+/// The flipped bit. No question of this build has it set. An older build could mistake a refusal
+/// only for the answer to a call that has stayed open for 2³¹ further calls.
 pub(crate) const FLAG: u32 = 1 << 31;
 
 /// The longest reason, in bytes.
