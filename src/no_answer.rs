@@ -25,7 +25,8 @@ pub enum NoAnswer {
         /// The pid that was asked.
         pid: Pid,
     },
-    /// The list that was passed to [`ask_any`](crate::Asker::ask_any) has no peer of this server.
+    /// The list that was passed to [`ask_any`](crate::Asker::ask_any) names none of this server's
+    /// peers.
     #[error("there is nobody to ask, because the list has no peer of this server")]
     NobodyToAsk,
     /// The peer has [refused](crate::Asker::refuse) the question. It may have acted on it first.

@@ -15,7 +15,7 @@ use crate::threads::ending::Ending;
 use crate::threads::output::{Acknowledged, Output};
 use crate::time::Time;
 
-/// The longest time for which a running process needs to pass news to its output thread.
+/// The longest time for which a running process needs to pass a status to its output thread.
 const STATUS_DELAY: Duration = Duration::from_millis(20);
 
 /// What the simulation has observed of one peer, after each turn of the output thread.
