@@ -34,7 +34,8 @@ fn a_late_collector_gets_all_readings_and_continues_after_a_crash() {
     sensor.stdout.until("never answered");
     let mut collector = COLLECTOR.start(&site);
     let mut lines = collector.stdout.until("reading 12 ");
-    collector.signal(Signal::INT);
+    // Ctrl-C has the same effect, but a test that a shell runs in the background ignores it.
+    collector.signal(Signal::TERM);
     lines.extend(collector.finish().stdout);
     assert_complete(&lines);
     sensor.stdout.until("is down");
