@@ -145,8 +145,9 @@ impl Process {
             self.pauses.awake(began_at.max(waits.acknowledged_at), now) >= time
                 && now >= progressed_at + time
         };
-        if self.is_graceful() && !finishes && lacks_messages && !lacks_important {
-            return promise(is_stuck_for(HEARTBEAT), "a stop waits for `or_return` while it moves");
+        let would_lose = lacks_important && waits.away_since.is_none();
+        if self.is_graceful() && !finishes && lacks_messages && !would_lose {
+            return promise(is_stuck_for(HEARTBEAT), "a stop waits for any message that moves");
         }
         promise(is_long_ago(began_at), "every other ending waits for the linger time");
         if finishes || self.is_graceful() {
