@@ -13,13 +13,15 @@
 //!
 //! Press Ctrl-C and start the farm again: it continues where it has stopped. To run each server as
 //! a process of its own, list servers 1 to 5 in `config.json`, and pass a pid. The boss is 1.
+//! It exits when no task is left, whereas the workers run until you stop them.
 //!
 //! | mishap | consequence |
 //! |---|---|
 //! | any server stops gracefully, or all do | No task is lost or repeated |
-//! | a task fails or hangs | It is retried at another worker, and given up after [`MAX_ATTEMPTS`] |
+//! | a task fails or hangs | It is retried at another worker, and given up after [`MAX_ATTEMPTS`]. It waits if too few workers are up for that |
 //! | a worker fails every task | It gets fewer and fewer |
 //! | a worker crashes | Its tasks are retried, although they may have run. So they must be safe to repeat |
+//! | a server is suspended for seconds | Its open calls fail, so their tasks are retried as after a crash of a worker |
 //! | the boss crashes | It repeats all tasks since its last start, because it saves only as it stops |
 
 use std::collections::VecDeque;
