@@ -104,6 +104,13 @@ impl<P: Peer> Peers<P> {
         self.former.values().map(Box::as_ref)
     }
 
+    /// Returns the peers, and the links of those that were removed.
+    #[cfg(test)]
+    pub(crate) fn all_mut(&mut self) -> (&mut [P], impl Iterator<Item = &mut P::Link>) {
+        self.make_due();
+        (&mut self.peers, self.former.values_mut().map(Box::as_mut))
+    }
+
     pub(crate) fn was_removed(&self, pid: Pid) -> bool {
         self.former.contains_key(&pid)
     }
