@@ -28,9 +28,7 @@ pub fn read_file(path: &Path, max_mebibytes: usize) -> io::Result<Vec<u8>> {
 /// concatenated.
 pub fn trim_pem(pem: &[u8]) -> Vec<u8> {
     let mark = "\u{feff}".as_bytes();
-    let lines: Vec<&[u8]> = pem
-        .split(|&byte| byte == b'\n')
-        .map(|line| line.trim_prefix(mark).trim_ascii())
-        .collect();
+    let lines: Vec<&[u8]> =
+        pem.split(|&byte| byte == b'\n').map(|line| line.trim_prefix(mark).trim_ascii()).collect();
     lines.join(&b'\n')
 }
