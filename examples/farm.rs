@@ -18,7 +18,7 @@
 //! | mishap | consequence |
 //! |---|---|
 //! | any server stops gracefully, or all do | No task is lost or repeated |
-//! | a task fails or hangs | It is retried at another worker, and given up after [`MAX_ATTEMPTS`]. It waits if too few workers are up for that |
+//! | a task fails, hangs or is too large to send | It is retried at another worker, and given up after [`MAX_ATTEMPTS`]. It waits if too few workers are up for that |
 //! | a worker fails every task | It gets fewer and fewer |
 //! | a worker crashes | Its tasks are retried, although they may have run. So they must be safe to repeat |
 //! | a server is suspended for seconds | Its open calls fail, so their tasks are retried as after a crash of a worker |
@@ -30,7 +30,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use raft_cluster::{Asker, BoxError, Config, Pid, Service, Stop};
+use raft_cluster::{AskError, Asker, BoxError, Config, NoAnswer, Pid, ReturnReason, Service, Stop};
 use serde::{Deserialize, Serialize};
 
 const BOSS: Pid = Pid::new(1);
@@ -170,7 +170,7 @@ fn feed_slot(asker: &Asker, worker: Pid, queue: &Mutex<Queue>, stop: &Stop) {
                 println!("task {id} is done at worker {worker}: {output} ({left} left)");
                 backoff = MIN_PAUSE;
             }
-            Err(error) if error.may_have_run() => {
+            Err(error) if error.may_have_run() || is_unsendable(&error) => {
                 println!("task {id} fails at worker {worker}: {error}");
                 lock(queue).fail(entry, worker);
                 // A broken worker fails quickly, and would otherwise take most of the tasks.
@@ -183,6 +183,16 @@ fn feed_slot(asker: &Asker, worker: Pid, queue: &Mutex<Queue>, stop: &Stop) {
                 thread::sleep(MIN_PAUSE);
             }
         }
+    }
+}
+
+/// Returns whether the task itself is at fault, so that waiting for the worker would not help.
+fn is_unsendable(error: &AskError) -> bool {
+    match error {
+        AskError::NoAnswer(NoAnswer::Returned { reason, .. }) => {
+            matches!(reason, ReturnReason::TooLarge { .. })
+        }
+        other => matches!(other, AskError::Encode(_)),
     }
 }
 

@@ -251,3 +251,17 @@ fn boss_and_worker_survive_a_stray_message() {
     // A service handles its inbox before it exits, so a failure would show in its exit code.
     farm.stop(&[BOSS, 2]);
 }
+
+#[test]
+fn a_task_that_is_too_large_to_send_is_given_up() {
+    let mut farm = Farm::start(&[SHORT], &[]);
+    let config = farm.site.config();
+    let start = |pid| Server::builder(&config, Pid::new(pid)).max_message(8).start().unwrap();
+    let workers = [2, 3, 4].map(start);
+    farm.start_servers(&[BOSS]);
+    farm.finish();
+
+    assert_eq!(farm.entries("fails"), [(0, 2), (0, 3), (0, 4)]);
+    assert_eq!(farm.saved("failed"), [0]);
+    assert!(workers.iter().all(|(mailbox, _)| mailbox.inbox.is_empty()));
+}
