@@ -434,8 +434,9 @@ impl World {
     fn has_delivered_all(&self, from: &Process, to: &Process) -> bool {
         // A peer that removes this server drops its answers. If its goodbye is lost too, their
         // questions stay in flight until they time out, and hold up the calls behind them.
-        let is_held_up =
-            self.audit.has_removed(to.id, from.pid) && from.has_no_capacity_at(to.pid, self.now);
+        let is_held_up = self.audit.has_removed(to.id, from.pid)
+            && !to.has_unread()
+            && from.is_blocked_for_good_at(to.pid, self.now);
         let will_ask = to.is_open() && from.app.asking.will_ask(to.pid, to.id) && !is_held_up;
         !to.is_inbox_open() || self.audit.pending(from.id, to.pid) == 0 && !will_ask
     }

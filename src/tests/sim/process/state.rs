@@ -220,6 +220,11 @@ impl Process {
         links.any(|link| link.ends().peer == peer && link.is_removed_by_peer())
     }
 
+    /// Whether the input thread has reported something that the output thread has yet to handle.
+    pub(crate) fn has_feedback(&self) -> bool {
+        self.feedback.is_ready(self.input.logic.is_none())
+    }
+
     /// The routes on which this process sends two frames for each heartbeat.
     pub(crate) fn routes_with_double_heartbeats(&self) -> impl Iterator<Item = Route> {
         let links = self.output.logic.iter().flat_map(Output::links);
