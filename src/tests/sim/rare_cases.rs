@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::faults::Fault;
 use super::message::QuestionId;
 use super::plan::{HEARTBEAT, LARGE, LINGER, NEVER, Plan};
 use super::process::{Change, Process};
@@ -245,8 +244,6 @@ fn after_an_unnoticed_removal(timeout: Duration) -> World {
     ask(&mut world, SHORT, HOUR);
     world.run_for(HEARTBEAT / 2);
     remove_and_add(&mut world, TWO, ONE);
-    // A bound on delivery depends on the faults that may have happened.
-    world.plan.faults = vec![Fault::RemovePeer];
     world.heal();
     world.idle();
     world
@@ -264,4 +261,23 @@ fn a_call_behind_questions_with_dropped_answers_proceeds_once_those_time_out() {
     let mut world = after_an_unnoticed_removal(HEARTBEAT * 8);
     assert_eq!(world.process(ONE).app.asking.open_calls(), 0);
     assert_eq!(world.audit.questions.failures.len(), world.plan.call_limits.max_in_flight);
+}
+
+#[test]
+fn a_call_behind_ignored_questions_proceeds_once_those_time_out() {
+    let mut world = connected(askers);
+    let peer = world.newest(TWO).unwrap();
+    world.processes[peer].stop_reading();
+    let in_flight = world.plan.call_limits.max_in_flight;
+    for _ in 0..in_flight {
+        ask(&mut world, SHORT, HEARTBEAT * 8);
+    }
+    ask(&mut world, SHORT, HOUR);
+    world.run_for(HEARTBEAT / 2);
+    world.processes[peer].discard_questions(&mut world.audit);
+    assert_eq!(world.process(ONE).app.asking.unsent_calls().count(), 1);
+
+    world.settle();
+    assert_eq!(world.audit.questions.failures.len(), in_flight);
+    assert!(world.processes[peer].has_unread());
 }

@@ -432,13 +432,18 @@ impl World {
 
     /// Whether no envelope is on its way. Those for a closed inbox wait for the next process.
     fn has_delivered_all(&self, from: &Process, to: &Process) -> bool {
-        // A peer that removes this server drops its answers. If its goodbye is lost too, their
-        // questions stay in flight until they time out, and hold up the calls behind them.
-        let is_held_up = self.audit.has_removed(to.id, from.pid)
-            && !to.has_unread()
-            && from.is_blocked_for_good_at(to.pid, self.now);
-        let will_ask = to.is_open() && from.app.asking.will_ask(to.pid, to.id) && !is_held_up;
-        !to.is_inbox_open() || self.audit.pending(from.id, to.pid) == 0 && !will_ask
+        let holds_up = |peer| self.held_up_until(from, peer).is_some();
+        let will_ask = || to.is_open() && from.app.asking.will_ask(to.pid, to.id, holds_up);
+        !to.is_inbox_open() || self.audit.pending(from.id, to.pid) == 0 && !will_ask()
+    }
+
+    /// Returns until when the calls for a peer wait behind questions that it has read.
+    ///
+    /// In a quiet world, no answer to these will arrive. The peer has ignored them, or its answers
+    /// were too large, or a removal has dropped them and its goodbye was lost.
+    fn held_up_until(&self, from: &Process, peer: Pid) -> Option<Time> {
+        let has_unread = self.newest(peer).is_some_and(|at| self.processes[at].has_unread());
+        if has_unread { None } else { from.blocked_until(peer) }
     }
 
     /// Whether all processes that are not leaving see each other as up.

@@ -8,7 +8,7 @@ use super::asking::Response;
 use super::state::Process;
 use crate::message::Envelope;
 use crate::server::{AnswerError, outboxes};
-use crate::tests::sim::audit::{ANSWERS, REPLIES};
+use crate::tests::sim::audit::{ANSWERS, Audit, REPLIES};
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId};
 use crate::tests::sim::plan::up_to;
@@ -42,6 +42,12 @@ impl Process {
                 self.app.asking.scheduled.push((world.now + delay, question.clone(), response));
             }
         }
+    }
+
+    /// Reads the whole inbox, and answers none of its questions.
+    pub(crate) fn discard_questions(&mut self, audit: &mut Audit) {
+        self.read(usize::MAX, audit);
+        self.app.asking.read.clear();
     }
 
     /// Forwards a question to a peer through the outbox of the mailbox, if there is space.
