@@ -437,13 +437,14 @@ impl World {
         !to.is_inbox_open() || self.audit.pending(from.id, to.pid) == 0 && !will_ask()
     }
 
-    /// Returns until when the calls for a peer wait behind questions that it has read.
+    /// Returns until when the calls for a peer wait behind unanswered questions, none of which is in
+    /// its inbox.
     ///
     /// In a quiet world, no answer to these will arrive. The peer has ignored them, or its answers
     /// were too large, or a removal has dropped them and its goodbye was lost.
     fn held_up_until(&self, from: &Process, peer: Pid) -> Option<Time> {
         let has_unread = self.newest(peer).is_some_and(|at| self.processes[at].has_unread());
-        if has_unread { None } else { from.blocked_until(peer) }
+        if has_unread { None } else { from.blocked_until(peer, self.now) }
     }
 
     /// Whether all processes that are not leaving see each other as up.
