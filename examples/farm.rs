@@ -125,6 +125,9 @@ fn perform_in_time(task: Task) -> Result<Output, BoxError> {
 
 /// Hands out tasks until none is left, or until the stop.
 fn run_boss(config: &Config, stop: &Stop) -> Result<(), BoxError> {
+    if let Some(worker) = WORKERS.iter().find(|worker| !config.pids().contains(worker)) {
+        return Err(format!("config.json does not list worker {worker}").into());
+    }
     let queue = &Mutex::new(Queue::load()?);
     let result =
         Service::new(config, BOSS, stop.clone()).stop_timeout(STOP_TIMEOUT).run(|service| {
@@ -170,7 +173,7 @@ fn feed_slot(asker: &Asker, worker: Pid, queue: &Mutex<Queue>, stop: &Stop) {
                 println!("task {id} is done at worker {worker}: {output} ({left} left)");
                 backoff = MIN_PAUSE;
             }
-            Err(error) if error.may_have_run() || is_unsendable(&error) => {
+            Err(error) if error.may_have_run() || is_too_large(&error) => {
                 println!("task {id} fails at worker {worker}: {error}");
                 lock(queue).fail(entry, worker);
                 // A broken worker fails quickly, and would otherwise take most of the tasks.
@@ -186,14 +189,10 @@ fn feed_slot(asker: &Asker, worker: Pid, queue: &Mutex<Queue>, stop: &Stop) {
     }
 }
 
-/// Returns whether the task itself is at fault, so that waiting for the worker would not help.
-fn is_unsendable(error: &AskError) -> bool {
-    match error {
-        AskError::NoAnswer(NoAnswer::Returned { reason, .. }) => {
-            matches!(reason, ReturnReason::TooLarge { .. })
-        }
-        other => matches!(other, AskError::Encode(_)),
-    }
+/// Returns whether the task exceeds the limit for a message, so that waiting would not help.
+fn is_too_large(error: &AskError) -> bool {
+    let AskError::NoAnswer(NoAnswer::Returned { reason, .. }) = error else { return false };
+    matches!(reason, ReturnReason::TooLarge { .. })
 }
 
 /// Sleeps, but does not hold up the stop.
@@ -225,18 +224,24 @@ struct Entry {
 }
 
 impl Queue {
-    /// Reads the saved queue, or makes up some tasks if there is none.
+    /// Reads the saved queue. New tasks go through the file too, so one that JSON cannot represent
+    /// stops the boss now, and not when it has progress to save.
     fn load() -> Result<Self, BoxError> {
         if fs::exists(QUEUE_FILE)? {
             println!("continuing with {QUEUE_FILE}; delete it to start over");
-            return Ok(serde_json::from_slice(&fs::read(QUEUE_FILE)?)?);
+        } else {
+            Self::make_up().save()?;
         }
+        Ok(serde_json::from_slice(&fs::read(QUEUE_FILE)?)?)
+    }
+
+    fn make_up() -> Self {
         let mut queue = Self::default();
         for id in 1..=60 {
             let task = Task { id, seconds: f64::from(id % 4 + 1) / 4.0 };
             queue.waiting.push_back(Entry { task, failed_at: Vec::new() });
         }
-        Ok(queue)
+        queue
     }
 
     /// Replaces the file in one step, so that a crash cannot leave half of it.

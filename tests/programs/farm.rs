@@ -265,3 +265,11 @@ fn a_task_that_is_too_large_to_send_is_given_up() {
     assert_eq!(farm.saved("failed"), [0]);
     assert!(workers.iter().all(|(mailbox, _)| mailbox.inbox.is_empty()));
 }
+
+#[test]
+fn the_boss_refuses_a_configuration_that_lacks_a_worker() {
+    let site = Site::of(&[1, 2, 3, 5]);
+    let finished = Process::spawn(site.command(example("farm")).arg("1")).finish();
+    assert_eq!(finished.code, Some(1));
+    assert!(finished.text().contains("config.json does not list worker 4"), "{}", finished.text());
+}
