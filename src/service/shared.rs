@@ -31,6 +31,7 @@ pub(super) struct Shared {
     pub(super) closure_ended: Latch,
     pub(super) log: Log,
     pub(super) refusal_lines: Throttle,
+    pub(super) skip_lines: Throttle,
     failure_lines: Throttle,
     failures: Mutex<Failures>,
 }
@@ -52,6 +53,7 @@ impl Shared {
             closure_ended: Latch::default(),
             log: Log::new(server.pid()),
             refusal_lines: Throttle::default(),
+            skip_lines: Throttle::default(),
             failure_lines: Throttle::default(),
             failures: Mutex::default(),
             server,
