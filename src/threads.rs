@@ -15,6 +15,7 @@ pub(crate) mod change;
 pub(crate) mod clock;
 pub(crate) mod control;
 pub(crate) mod counters;
+pub(crate) mod drain;
 pub(crate) mod ending;
 pub(crate) mod events;
 pub(crate) mod feedback;

@@ -7,7 +7,7 @@ services:
     volumes: ["./config:/etc/orders:ro"]
     read_only: true  # a program that writes files needs a volume for them
     restart: unless-stopped
-    stop_grace_period: 10s  # allows a stop of 8 s; the default can be shorter
+    stop_grace_period: 5m  # enough for a full inbox of 4,096 messages that take 70 ms each
   orders-2:
     <<: *server
     command: ["--pid", "2"]

@@ -48,7 +48,7 @@ spec:
   template:
     metadata: {labels: {app: orders}}
     spec:
-      terminationGracePeriodSeconds: 30  # the default, which allows a drain of 28 s
+      terminationGracePeriodSeconds: 300  # enough for a full inbox of 4,096 messages that take 70 ms each
       containers:
         - name: orders
           image: orders:0.1.0  # your image

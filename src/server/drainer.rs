@@ -7,6 +7,7 @@ use std::{fmt, process};
 use crossbeam_channel::{Sender, bounded};
 
 use crate::server::outboxes::Outboxes;
+use crate::threads::drain::Renewal;
 use crate::threads::request::Request;
 use crate::wait;
 
@@ -64,6 +65,12 @@ impl Drainer {
                 let _ = wait::recv(&completion);
             }
         });
+    }
+
+    /// Lets the drain go on for as long as it makes progress.
+    pub(crate) fn renew(&self, renewal: Renewal) {
+        // A server that has ended needs no more time.
+        let _ = self.requests.send(Request::RenewDrain(renewal));
     }
 
     pub(super) fn has_drained(&self) -> bool {

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::fmt;
 
 use crate::text::{Escaped, describe_panic, with_causes};
-use crate::{BoxError, FinalReport};
+use crate::{BoxError, Envelope, FinalReport};
 
 /// Why a [`Service`](crate::Service) has failed.
 ///
@@ -16,15 +16,18 @@ pub struct ServiceError {
     /// The [`StartError`](crate::StartError), or the first error of your code, so that you can downcast it.
     /// `Error::source` does not return it, because the message already includes its text.
     pub cause: Option<BoxError>,
-    /// The final report, with the messages that you can still save. It is `None` if the server has
-    /// not started.
+    /// The final report, with the undelivered messages, which you can still save. It is `None` if
+    /// the server has not started.
     pub report: Option<Box<FinalReport>>,
+    /// The [ordinary](Envelope::is_ordinary) messages that have stayed in the inbox, in order. They
+    /// are acknowledged, so nobody will send them again.
+    pub unread: Vec<Envelope>,
     pub(super) text: String,
 }
 
 impl ServiceError {
     pub(super) fn of_start(error: BoxError) -> Self {
-        Self { text: with_causes(&*error), cause: Some(error), report: None }
+        Self { text: with_causes(&*error), cause: Some(error), report: None, unread: Vec::new() }
     }
 }
 

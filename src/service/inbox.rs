@@ -1,7 +1,7 @@
 //! The inbox as `serve` reads it. A stop can take out the questions, even while a handler is stuck.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::TryRecvError;
@@ -15,8 +15,10 @@ pub(super) struct Inbox {
     /// Whoever reads the channel holds this lock, so a sweep cannot reorder the messages.
     kept: Mutex<VecDeque<Envelope>>,
     declines_questions: AtomicBool,
-    /// How many ordinary messages were [abandoned](Self::abandon).
-    unread: AtomicU64,
+    /// How many one-way messages a handler has failed on.
+    failed: AtomicUsize,
+    /// The ordinary messages that were [abandoned](Self::abandon).
+    unread: Mutex<Vec<Envelope>>,
 }
 
 impl Inbox {
@@ -26,7 +28,8 @@ impl Inbox {
             asker,
             kept: Mutex::default(),
             declines_questions: AtomicBool::new(false),
-            unread: AtomicU64::new(0),
+            failed: AtomicUsize::new(0),
+            unread: Mutex::default(),
         }
     }
 
@@ -42,6 +45,23 @@ impl Inbox {
         // A sweep reads the channel to its end, so nothing there can overtake a kept message.
         let _no_sweep = self.kept();
         self.channel.try_recv()
+    }
+
+    /// Returns how many envelopes wait. Like [`sweep`](Self::sweep), call this only after the drain.
+    pub(super) fn len(&self) -> usize {
+        self.kept().len() + self.channel.len()
+    }
+
+    pub(super) fn note_failure(&self) {
+        self.failed.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Returns how many envelopes wait, plus those on which a handler has failed. After the drain,
+    /// this reaches a new low exactly when a handler goes on after a success.
+    pub(super) fn unhandled(&self) -> usize {
+        // In the other order, a handler could fail and take its next message in between.
+        let waiting = self.len();
+        waiting + self.failed.load(Ordering::SeqCst)
     }
 
     pub(super) fn decline_further_questions(&self) {
@@ -68,16 +88,20 @@ impl Inbox {
         }
     }
 
-    /// Works like [`sweep`](Self::sweep), but drops the other messages, and counts the ordinary ones.
+    /// Works like [`sweep`](Self::sweep), but leaves no message for the handlers.
     pub(super) fn abandon(&self) {
         self.sweep();
-        let count = self.kept().drain(..).filter(Envelope::is_ordinary).count();
-        self.unread.fetch_add(count as u64, Ordering::Relaxed);
+        self.unread().extend(self.kept().drain(..).filter(Envelope::is_ordinary));
+    }
+
+    /// Returns the ordinary messages that were abandoned.
+    pub(super) fn unread(&self) -> MutexGuard<'_, Vec<Envelope>> {
+        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the loss of the messages that were abandoned, if any.
     pub(super) fn loss(&self) -> Option<Loss> {
-        let count = self.unread.load(Ordering::Relaxed);
+        let count = self.unread().len() as u64;
         (count > 0).then_some(Loss::Unread { count })
     }
 

@@ -184,8 +184,8 @@ impl<'scope> Scope<'scope, '_> {
     /// threads, though. To take work from them, or one item at a time, use a channel and
     /// [`spawn`](Self::spawn).
     ///
-    /// The last call may follow one that has just begun, so the
-    /// [`stop_timeout`](crate::Service::stop_timeout) must allow for two calls.
+    /// The last call may follow one that has just begun, so two calls must fit into 8 s, or into
+    /// your [`stop_timeout`](crate::Service::stop_timeout).
     ///
     /// ```no_run
     /// use std::sync::atomic::{AtomicU64, Ordering};

@@ -42,10 +42,12 @@ impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
         let handle = || {
             if let Err(error) = (self.handler)(envelope) {
                 self.shared.fail(Failure::error(self.describe(from), error));
+                self.shared.inbox.note_failure();
             }
         };
         if let Err(payload) = panic::catch_unwind(AssertUnwindSafe(handle)) {
             self.handle_panic(from, &*payload);
+            self.shared.inbox.note_failure();
         }
     }
 

@@ -1,10 +1,12 @@
 //! What the threads of a service share: its server, and how its run has gone so far.
 
 use std::any::Any;
+use std::mem;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, PoisonError};
 
+use crate::service::backlog::BacklogLog;
 use crate::service::error::{Failure, ServiceError};
 use crate::service::inbox::Inbox;
 use crate::service::latch::Latch;
@@ -30,6 +32,7 @@ pub(super) struct Shared {
     /// Opens when the closure of `run` has returned or panicked.
     pub(super) closure_ended: Latch,
     pub(super) log: Log,
+    pub(super) backlog_log: BacklogLog,
     pub(super) refusal_lines: Throttle,
     pub(super) skip_lines: Throttle,
     failure_lines: Throttle,
@@ -45,13 +48,15 @@ struct Failures {
 impl Shared {
     pub(super) fn new(mailbox: Mailbox, server: Server, stop: Stop, allows_returned: bool) -> Self {
         let asker = server.asker();
+        let log = Log::new(server.pid());
         Self {
             monitor: server.monitor(),
             flusher: server.flusher(),
             inbox: Inbox::new(mailbox.inbox.clone(), asker.clone()),
             tasks: Tasks::default(),
             closure_ended: Latch::default(),
-            log: Log::new(server.pid()),
+            backlog_log: BacklogLog::new(log.clone(), server.monitor(), mailbox.outbox.clone()),
+            log,
             refusal_lines: Throttle::default(),
             skip_lines: Throttle::default(),
             failure_lines: Throttle::default(),
@@ -96,8 +101,7 @@ impl Shared {
     /// Ends the drained server, and returns the result of `run`.
     pub(super) fn shut_down(self) -> Result<(), ServiceError> {
         self.inbox.abandon();
-        let ending =
-            self.server.shutdown_noting_delay(|| log_awaited_peers(&self.monitor, &self.log));
+        let ending = self.server.shutdown_noting_delay(|| self.backlog_log.poll(0));
 
         let failures = self.failures.into_inner().unwrap_or_else(PoisonError::into_inner);
         let mut parts = Vec::new();
@@ -109,8 +113,8 @@ impl Shared {
         if failures.further > 0 {
             parts.push(format!("further failures: {}", failures.further));
         }
-        let unread = self.inbox.loss();
-        parts.extend(unread.map(|loss| loss.to_string()));
+        let inbox_loss = self.inbox.loss();
+        parts.extend(inbox_loss.map(|loss| loss.to_string()));
         let mut report = match ending {
             Ok(report) => {
                 // The server excuses a returned message whose event was taken, even by our log.
@@ -127,14 +131,9 @@ impl Shared {
         if parts.is_empty() {
             return Ok(());
         }
-        report.losses.extend(unread);
+        report.losses.extend(inbox_loss);
         self.stop.has_failed.store(true, Ordering::SeqCst);
-        Err(ServiceError { cause, report: Some(report), text: parts.join("; ") })
-    }
-}
-
-fn log_awaited_peers(monitor: &Monitor, log: &Log) {
-    for peer in monitor.stats().peers.iter().filter(|peer| peer.oldest_unacknowledged.is_some()) {
-        log.stopping(&format!("stopping; waiting for peer {} to take the last messages", peer.pid));
+        let unread = mem::take(&mut *self.inbox.unread());
+        Err(ServiceError { cause, report: Some(report), unread, text: parts.join("; ") })
     }
 }

@@ -5,11 +5,13 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 
 use crate::message::Envelope;
+use crate::threads::drain::Renewal;
 use crate::threads::ending::Ending;
 use crate::threads::flush::FlushRequest;
 
 /// A request from the application to the output thread. Few of them wait, because a thread that
-/// flushes waits for the result, or for at least a second, and at most one of each other kind waits.
+/// flushes waits for the result, or for at least a second. A service sends at most ten renewals
+/// per second, and at most one request of each other kind waits.
 #[derive(Debug)]
 pub(crate) enum Request {
     Flush(FlushRequest),
@@ -19,6 +21,7 @@ pub(crate) enum Request {
         placeholder: Sender<Envelope>,
         done: Sender<()>,
     },
+    RenewDrain(Renewal),
     End(Ending),
     /// The table of calls has work before the thread would look at it again, such as a timeout.
     TimeOutCalls,

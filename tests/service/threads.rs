@@ -1,5 +1,8 @@
 //! Services on threads of the test, over the network of the feature `testing`.
 
+mod backlogs;
+mod json;
+
 use std::sync::{Arc, Barrier, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -44,8 +47,11 @@ impl Stage {
     }
 
     fn service<'env>(&self) -> Service<'env> {
+        self.service_with_default_stop().stop_timeout(DAY)
+    }
+
+    fn service_with_default_stop<'env>(&self) -> Service<'env> {
         Service::new(&self.config, SERVICE, self.stop.clone())
-            .stop_timeout(DAY)
             .options(|server| server.network(&self.network).peer_timeout(DAY))
     }
 
@@ -254,6 +260,35 @@ fn the_drain_declines_the_waiting_questions_while_the_running_one_goes_on() {
     stage.stop(successor).unwrap();
 }
 
+/// A declined question would run again, at the next process.
+#[test]
+fn a_question_whose_handler_fails_during_the_stop_is_refused_and_not_declined() {
+    for panics in [false, true] {
+        let stage = Stage::new();
+        let (release, gate) = bounded(0);
+        let running = Running::start(stage.service(), move |service| {
+            service.serve(|_| {
+                service.outbox.send(Envelope::to(CLIENT, "the question runs"))?;
+                gate.recv()?;
+                assert!(!panics, "on purpose");
+                Err("half done".into())
+            });
+            Ok(())
+        });
+        let (caller, results) = stage.client.asker().fail_fast().calls();
+        wait_until(|| stage.client.diagnose(SERVICE).is_none());
+        caller.start((), &[SERVICE], "pay", DAY);
+        stage.mailbox.inbox.recv_timeout(BOUND).unwrap();
+        stage.stop.request();
+        stage.await_drain();
+        release.send(()).unwrap();
+
+        let reason = reason_of(results.recv_timeout(BOUND).unwrap().1);
+        assert_eq!(reason, if panics { "the handler has panicked" } else { "half done" });
+        assert_eq!(running.result().is_err(), panics);
+    }
+}
+
 #[test]
 fn a_stuck_before_drain_does_not_prevent_the_drain_and_is_named() {
     let stage = Stage::new();
@@ -320,6 +355,7 @@ fn a_closure_that_fails_declines_the_questions_and_reports_the_ordinary_messages
     let error = running.result().unwrap_err();
     assert!(error.to_string().ends_with("; 2 messages in the inbox stayed unread"), "{error}");
     assert_matches!(error.report.unwrap().losses[..], [Loss::Unread { count: 2, .. }]);
+    assert_eq!(Vec::from_iter(error.unread.iter().map(|envelope| &envelope.msg)), ["lost"; 2]);
     let cause = error.cause.unwrap().downcast::<io::Error>().unwrap();
     assert_eq!(cause.kind(), io::ErrorKind::StorageFull);
     stage.assert_has_stopped();
@@ -415,8 +451,11 @@ fn a_long_stop_names_the_peer_that_it_waits_for() {
         // This is more than the client's inbox holds.
         Ok((0..5_000).try_for_each(|_| service.outbox.send(Envelope::to(CLIENT, "result")))?)
     });
-    let waiting = "stopping; waiting for peer 2 to take the last messages";
-    while log.recv_timeout(BOUND).unwrap()["state"] != waiting {}
+    let names_peer = |state: &str| {
+        state.starts_with("stopping; messages left: 0 in the inbox, ")
+            && state.ends_with(" for peer 2")
+    };
+    while !log.recv_timeout(BOUND).unwrap()["state"].as_str().is_some_and(names_peer) {}
     assert_eq!(stage.mailbox.inbox.iter().take(5_000).count(), 5_000);
     running.result().unwrap();
 }

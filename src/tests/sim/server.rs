@@ -20,6 +20,7 @@ use crate::stats::{PeerStats, Stats};
 use crate::tests::fixtures::{self, VirtualClock, process};
 use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::tests::sim::runner::capture_warnings;
+use crate::threads::drain::Renewal;
 use crate::threads::ending::Ending;
 use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
@@ -156,6 +157,10 @@ impl Server {
         let placeholder = self.outboxes.open_placeholder();
         let (done, _) = bounded(0);
         self.requests.send(Request::Drain { timeout, placeholder, done }).unwrap();
+    }
+
+    pub(super) fn renew_drain(&self, renewal: Renewal) {
+        self.requests.send(Request::RenewDrain(renewal)).unwrap();
     }
 
     /// Closes the sockets of a process that is dead or has ended.

@@ -100,6 +100,11 @@ impl Site {
         self.network.line(Route { from, to }).faults.stalled_until = self.now + time;
     }
 
+    /// Limits the line from one server to another to this many bytes per second.
+    pub(super) fn throttle(&mut self, from: Pid, to: Pid, rate: u64) {
+        self.network.line(Route { from, to }).faults.rate = Some(rate);
+    }
+
     pub(super) fn drain(&mut self, pid: Pid, timeout: Duration) {
         self.running(pid).has_drained = true;
         self.server(pid).drain(timeout);

@@ -9,6 +9,7 @@ use super::asking::Asking;
 use super::books::Books;
 use super::flushing::Flushing;
 use super::recipe::Program;
+use super::renewing::Renewing;
 use super::steady::Source;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
@@ -48,6 +49,7 @@ pub(crate) struct Application {
     /// How and when the application has ended the server, other than by dropping its outboxes.
     pub(super) ended: Option<(Ending, Time)>,
     pub(super) drain: Option<Draining>,
+    pub(super) renewing: Option<Renewing>,
     /// Whether the service has stopped creating work and calls of its own.
     pub(crate) is_quiet: bool,
     /// What the worker of a service is doing.
@@ -74,6 +76,8 @@ pub(crate) struct Application {
 #[derive(Clone, Copy)]
 pub(super) struct Draining {
     pub(super) called_at: Time,
+    /// When the application last gave the drain a new timeout, or else `called_at`.
+    pub(super) renewed_at: Time,
     pub(super) timeout: Duration,
     /// Whether the call came in time to keep the server from finishing.
     pub(super) holds_outbox: bool,
