@@ -200,6 +200,10 @@ impl Server {
         *self.stats(now).peer(peer).unwrap()
     }
 
+    pub(super) fn is_inbox_open(&self) -> bool {
+        self.input.is_inbox_open()
+    }
+
     /// Returns how many envelopes have ever entered the inbox.
     pub(super) fn entered(&self) -> usize {
         self.taken + self.mailbox.inbox.len()

@@ -32,6 +32,8 @@ pub(super) struct PeerWaits {
     /// How long the peer has blocked an outbox while it could not receive, since it last stayed for
     /// the linger time.
     pub(super) lingered: Duration,
+    /// Whether a process of the peer has drained since then.
+    pub(super) has_drained: bool,
     /// The time of the last turn, if that left an outbox blocked in this way.
     lingered_at: Option<Time>,
 }
@@ -59,7 +61,9 @@ impl Process {
                 waits.present_since.is_some_and(|at| now + STATUS_DELAY >= at + LINGER);
             if has_stayed || now < added_at + STATUS_DELAY {
                 waits.lingered = Duration::ZERO;
+                waits.has_drained = false;
             }
+            waits.has_drained |= peer.has_begun_drain();
             let availability = peer.availability(own_time);
             let receives = matches!(availability, Availability::Receiving | Availability::Awaited);
             let is_present = receives && !link.is_peer_unreached_since_start();
