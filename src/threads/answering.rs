@@ -137,7 +137,8 @@ impl Answering {
     }
 }
 
-fn has_expired(envelope: &Envelope, now: Time) -> bool {
+/// Returns whether the call of a received question, or of its answer, has timed out.
+pub(super) fn has_expired(envelope: &Envelope, now: Time) -> bool {
     QuestionId::of(envelope).deadline.has_passed(now)
 }
 
