@@ -26,8 +26,43 @@ pub struct Scope<'scope, 'env: 'scope> {
     /// The inbox, for a `select!` loop in place of [`serve`](Self::serve). Read it until it ends,
     /// which is how such a loop learns of the stop. The example `election` does that.
     ///
-    /// Such a loop gets questions until the [deadline](crate::Service::stop_timeout) of the stop,
-    /// so it must [decline](Asker::decline) them itself if they take long.
+    /// Such a loop also gets questions during the stop, and each one prolongs it. So
+    /// [decline](Asker::decline) them yourself if they take long.
+    ///
+    /// **Do not take messages from it while `serve` runs,** or a stop can reorder them. For batches,
+    /// write the whole loop yourself:
+    ///
+    /// ```
+    /// use raft_cluster::{BoxError, Envelope, Scope};
+    ///
+    /// fn store_in_batches(
+    ///     service: Scope,
+    ///     mut store: impl FnMut(Vec<Envelope>) -> Result<(), BoxError>,
+    /// ) -> Result<(), BoxError> {
+    ///     for first in service.inbox {
+    ///         let mut batch = vec![first];
+    ///         batch.extend(service.inbox.try_iter().take(99));
+    ///         store(batch)?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// # use raft_cluster::{Config, Pid, Server, Service, Stop};
+    /// # let (config, stop) = (Config::local(2), Stop::new());
+    /// # let (mailbox, _server) = Server::start(&config, Pid::new(2))?;
+    /// # for id in 0..250 {
+    /// #     mailbox.outbox.send(Envelope::broadcast("row").with_id(id))?;
+    /// # }
+    /// # let mut stored = Vec::new();
+    /// # Service::new(&config, Pid::new(1), stop.clone()).run(|service| {
+    /// #     store_in_batches(service, |batch| {
+    /// #         assert!(batch.len() <= 100);
+    /// #         stored.extend(batch.iter().map(|envelope| envelope.msg_id));
+    /// #         Ok(if stored.len() == 250 { stop.request() })
+    /// #     })
+    /// # })?;
+    /// # assert!(stored.into_iter().eq(0..250));
+    /// # Ok::<(), BoxError>(())
+    /// ```
     pub inbox: &'scope Receiver<Envelope>,
     /// The [outbox](crate::Mailbox::outbox). It stays open until the service's threads have ended.
     pub outbox: &'scope Sender<Envelope>,
