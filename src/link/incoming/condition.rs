@@ -16,7 +16,7 @@ impl Incoming {
     }
 
     /// Returns whether the peer cannot send to this server, although it has not finished sending.
-    /// That is so if the peer:
+    /// That is the case if the peer:
     ///
     /// - did not come up in time,
     /// - has fallen silent or refuses connections,

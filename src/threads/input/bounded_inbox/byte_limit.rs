@@ -59,8 +59,8 @@ impl ByteLimit {
         is_check_due && self.may_check_for_drop(channel)
     }
 
-    /// Returns whether a small message that trickles past the limit stays within half of a second
-    /// window. The other half is left for the drop checks.
+    /// Returns whether a small message may trickle past the limit. That is allowed up to 1.5 times
+    /// the limit, which leaves the space up to twice the limit for the drop checks.
     pub(super) fn admits_trickle(&self, bytes: usize) -> bool {
         (self.bytes + bytes) / 3 <= self.limit / 2
     }
