@@ -1,93 +1,85 @@
-//! A work queue whose boss and workers can restart: `cargo run --example farm`.
-//!
-//! ```text
-//!                   ┌─ thread ─┬─► worker 2
-//!                   ├─ thread ─┘
-//! queue.json ─ boss ┤
-//!                   ├─ thread ─┬─► worker 3, and so on
-//!                   └─ thread ─┘
-//! ```
+//! A work queue whose boss and workers can restart or crash: `cargo run --example farm`.
 //!
 //! A worker has a few *slots*, and runs one task in each. The boss has a thread for each slot, which
 //! takes a task from the queue, and waits for its result. Faster workers therefore get more tasks.
 //!
-//! Press Ctrl-C and start the farm again: it continues where it has stopped. To run each server as
-//! a process of its own, list servers 1 to 5 in `config.json`, and pass a pid. The boss is 1.
-//! It exits when no task is left, whereas the workers run until you stop them.
+//! The boss never changes `tasks.json`, and only appends to `results.jsonl`. Each run does the tasks
+//! that have no result yet, and exits with 0 only if all have one. So no task is ever lost, but one
+//! can run twice, even at the same time, and must be safe to repeat.
+//!
+//! To run each server as a process of its own, list them in `config.json`, and pass a pid. The boss
+//! is 1, and all others are workers, which run until you stop them.
 //!
 //! | mishap | consequence |
 //! |---|---|
-//! | any server stops gracefully, or all do | No task is lost or repeated |
-//! | a task fails, hangs or is too large to send | It is retried at another worker, and given up after [`MAX_ATTEMPTS`]. It waits if too few workers are up for that |
-//! | a worker fails every task | It gets fewer and fewer |
-//! | a worker crashes | Its tasks are retried, although they may have run. So they must be safe to repeat |
-//! | a server is suspended for seconds | Its open calls fail, so their tasks are retried as after a crash of a worker |
-//! | the boss crashes | It repeats all tasks since its last start, because it saves only as it stops |
+//! | a server stops gracefully | It finishes its tasks first, unless they outlast [`Service::stop_timeout`] |
+//! | a worker crashes or is cut off | Its tasks go to the end of the queue. Each gets [`MAX_ATTEMPTS`] in one run |
+//! | the boss crashes | The next run does the tasks that have no result |
+//! | a task fails or panics | The boss prints the error, and leaves the task to the next run |
+//! | a worker fails every task | There is no backoff, so it takes most tasks of a run. Stop or repair it |
+//! | a task hangs | There is no time limit, so it keeps its slot until you restart its worker, which the boss names |
 
-use std::collections::VecDeque;
-use std::sync::mpsc::{self, RecvTimeoutError};
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::fs::{self, File};
+use std::io::Write;
 use std::sync::{Mutex, MutexGuard};
-use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::time::Duration;
+use std::{env, panic, thread};
 
-use raft_cluster::{AskError, Asker, BoxError, Config, NoAnswer, Pid, ReturnReason, Service, Stop};
+use raft_cluster::{AskError, Asker, BoxError, Config, NoAnswer, Pid, Service, Stop};
 use serde::{Deserialize, Serialize};
 
 const BOSS: Pid = Pid::new(1);
-const WORKERS: [Pid; 4] = [Pid::new(2), Pid::new(3), Pid::new(4), Pid::new(5)];
 const SLOTS_PER_WORKER: usize = 2;
+/// Retries need a limit, because the task itself may be what kills its workers.
+const MAX_ATTEMPTS: u32 = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A task that takes longer than this counts as hung.
-const MAX_TASK_TIME: Duration = Duration::from_secs(4);
-const CALL_TIMEOUT: Duration = Duration::from_secs(6);
-const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+const TASKS: &str = "tasks.json";
+const RESULTS: &str = "results.jsonl";
 
-// The boss must not give up a task that may still succeed, and a stop of the boss or of a worker
-// must have time for a task that has just begun. Otherwise, tasks would run twice.
-const _: () = assert!(MAX_TASK_TIME.as_millis() < CALL_TIMEOUT.as_millis());
-const _: () = assert!(CALL_TIMEOUT.as_millis() < STOP_TIMEOUT.as_millis());
-
-/// Each attempt needs another worker. With one to spare, a dead worker keeps no task waiting.
-const MAX_ATTEMPTS: usize = 3;
-const _: () = assert!(MAX_ATTEMPTS < WORKERS.len());
-
-const MIN_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(5);
-
-const QUEUE_FILE: &str = "queue.json";
+type Result<T> = std::result::Result<T, BoxError>;
 
 #[derive(Serialize, Deserialize)]
 struct Task {
+    /// Ties a result to its task, so a task that you change needs a new id.
     id: u32,
     seconds: f64,
 }
 
 type Output = String;
 
-/// Replace this function, [`Task`] and [`Output`] with your own.
-fn perform(task: &Task) -> Result<Output, BoxError> {
+/// Replace this function, [`Task`], [`Output`] and the made-up tasks in [`run_all`]. If you start a
+/// child process, set `process_group(0)`, or Ctrl-C kills it too. It can outlive its worker.
+fn perform(task: &Task) -> Result<Output> {
     thread::sleep(Duration::try_from_secs_f64(task.seconds)?);
     Ok(format!("slept for {} s", task.seconds))
 }
 
-fn main() -> Result<(), BoxError> {
+fn main() -> Result<()> {
     let stop = Stop::on_signals()?;
     let Some(pid) = env::args().nth(1) else { return run_all(&stop) };
     let config = Config::load("config.json")?;
-    match pid.parse()? {
+    match pid.parse().map_err(|_| format!("{pid} is not a pid"))? {
         BOSS => run_boss(&config, &stop),
         worker => run_worker(&config, worker, &stop),
     }
 }
 
 /// Runs the whole farm in this process. Services that share a `Stop` end together.
-fn run_all(stop: &Stop) -> Result<(), BoxError> {
+fn run_all(stop: &Stop) -> Result<()> {
+    if !fs::exists(TASKS)? {
+        let made_up = (1..=60).map(|id| Task { id, seconds: f64::from(id % 4 + 1) / 4.0 });
+        let text = serde_json::to_string_pretty(&Vec::from_iter(made_up))?;
+        fs::write(TASKS, text).map_err(|error| format!("{TASKS}: {error}"))?;
+    }
     let config = &Config::local(5);
     thread::scope(|scope| {
-        let workers = WORKERS.map(|pid| scope.spawn(move || run_worker(config, pid, stop)));
+        let start = |pid| scope.spawn(move || run_worker(config, Pid::new(pid), stop));
+        let workers = [2, 3, 4, 5].map(start);
         let result = run_boss(config, stop);
-        // The boss may have failed before its service began.
-        stop.request();
+        stop.request(); // the boss may have failed before its service began
         for worker in workers {
             worker.join().expect("a worker does not panic")?;
         }
@@ -95,192 +87,174 @@ fn run_all(stop: &Stop) -> Result<(), BoxError> {
     })
 }
 
-fn run_worker(config: &Config, pid: Pid, stop: &Stop) -> Result<(), BoxError> {
-    Service::new(config, pid, stop.clone()).stop_timeout(STOP_TIMEOUT).run(|service| {
-        service.serve_parallel(SLOTS_PER_WORKER, |envelope| {
-            if !envelope.is_question() {
-                return Ok(()); // an error for a one-way message would stop the worker
-            }
-            let task: Task = envelope.parse_json()?;
+fn run_worker(config: &Config, pid: Pid, stop: &Stop) -> Result<()> {
+    Ok(Service::new(config, pid, stop.clone()).run(|service| {
+        service.serve_json_parallel(SLOTS_PER_WORKER, |task: Task| {
             println!("task {} begins at worker {pid}", task.id);
-            let output = perform_in_time(task)?; // an error goes to the boss
-            Ok(service.asker.answer_json(&envelope, &output)?)
+            // An error goes to the boss, whereas a panic would stop the worker.
+            panic::catch_unwind(|| perform(&task)).map_err(|_| "the task has panicked")?
         });
         Ok(())
-    })?;
-    Ok(())
-}
-
-/// Performs a task on a thread of its own, so that one that hangs does not keep its slot. Nothing can
-/// end that thread, so use a child process for work that you must be able to kill.
-fn perform_in_time(task: Task) -> Result<Output, BoxError> {
-    let (sender, result) = mpsc::channel();
-    thread::Builder::new().spawn(move || sender.send(perform(&task)))?;
-    match result.recv_timeout(MAX_TASK_TIME) {
-        Ok(result) => result,
-        Err(RecvTimeoutError::Timeout) => Err("the task hangs".into()),
-        Err(RecvTimeoutError::Disconnected) => Err("the task has panicked".into()),
-    }
+    })?)
 }
 
 /// Hands out tasks until none is left, or until the stop.
-fn run_boss(config: &Config, stop: &Stop) -> Result<(), BoxError> {
-    if let Some(worker) = WORKERS.iter().find(|worker| !config.pids().contains(worker)) {
-        return Err(format!("config.json does not list worker {worker}").into());
+fn run_boss(config: &Config, stop: &Stop) -> Result<()> {
+    if config.pids() == [BOSS] {
+        return Err("config.json lists no worker".into());
     }
-    let queue = &Mutex::new(Queue::load()?);
-    let result =
-        Service::new(config, BOSS, stop.clone()).stop_timeout(STOP_TIMEOUT).run(|service| {
-            for worker in WORKERS {
-                for _ in 0..SLOTS_PER_WORKER {
-                    service.spawn(move || {
-                        feed_slot(service.asker, worker, queue, stop);
-                        Ok(())
-                    });
-                }
+    let queue = Mutex::new(Queue::load()?);
+    Service::new(config, BOSS, stop.clone()).run(|service| {
+        let queue = &queue;
+        for &worker in config.pids().iter().filter(|pid| **pid != BOSS) {
+            for slot in 0..SLOTS_PER_WORKER {
+                service.spawn(move || feed(service.asker, worker, slot, queue, stop));
             }
-            service.serve(|_| Ok(())); // waits for the stop
+        }
+        service.every(REPORT_INTERVAL, move || {
+            let running = lock(queue).running.clone();
+            for (id, worker) in running {
+                println!("task {id} is running at worker {worker}");
+            }
             Ok(())
         });
-    // The threads change the queue until `run` returns. Save it even if the service has failed.
-    let queue = lock(queue);
-    queue.save()?;
-    println!(
-        "{QUEUE_FILE} has {} waiting and {} failed tasks",
-        queue.waiting.len(),
-        queue.failed.len()
-    );
-    Ok(result?)
+        service.serve(|_| Ok(())); // waits for the stop
+        Ok(())
+    })?;
+    // Only the files decide whether all is done, because they may have been edited meanwhile.
+    drop(queue);
+    match Queue::load()?.len() {
+        0 => Ok(()),
+        1 => Err("1 task has no result yet, so run the boss again".into()),
+        count => Err(format!("{count} tasks have no result yet, so run the boss again").into()),
+    }
 }
 
-/// Keeps one slot of a worker busy.
-fn feed_slot(asker: &Asker, worker: Pid, queue: &Mutex<Queue>, stop: &Stop) {
+/// Keeps one slot of a worker busy. It never prints while it has the lock, because `println!` panics
+/// if the output is closed, and the other threads must still store their results.
+fn feed(asker: &Asker, worker: Pid, slot: usize, queue: &Mutex<Queue>, stop: &Stop) -> Result<()> {
     // A task must not wait for a worker that is away, because another one could run it.
     let asker = asker.fail_fast();
-    let mut backoff = MIN_PAUSE;
     while !stop.is_requested() {
-        let Some(entry) = lock(queue).take_for(worker) else {
-            if lock(queue).unfinished() == 0 {
+        let Some((task, attempt)) = lock(queue).take(worker, slot) else {
+            if lock(queue).len() == 0 {
                 stop.request();
             }
-            thread::sleep(MIN_PAUSE);
+            thread::sleep(POLL_INTERVAL);
             continue;
         };
-        let id = entry.task.id;
-        match asker.ask_json::<Output>(worker, &entry.task, CALL_TIMEOUT) {
+        let id = task.id;
+        // The call needs no timeout, because it fails if the worker goes down.
+        match asker.ask_json(worker, &task, Duration::MAX) {
             Ok(output) => {
-                let left = lock(queue).complete();
-                println!("task {id} is done at worker {worker}: {output} ({left} left)");
-                backoff = MIN_PAUSE;
-            }
-            Err(error) if error.may_have_run() || is_too_large(&error) => {
-                println!("task {id} fails at worker {worker}: {error}");
-                lock(queue).fail(entry, worker);
-                // A broken worker fails quickly, and would otherwise take most of the tasks.
-                backoff = MAX_PAUSE.min(2 * backoff);
-                pause(backoff, stop);
+                lock(queue).complete(id, &output).map_err(|error| format!("{RESULTS}: {error}"))?;
+                println!("task {id} is done at worker {worker}");
             }
             // The worker is away or stopping, so this does not count as an attempt.
-            Err(_) => {
-                lock(queue).put_back(entry);
-                thread::sleep(MIN_PAUSE);
+            Err(AskError::NoAnswer(NoAnswer::PeerGone { may_have_run: false, .. })) => {
+                lock(queue).put_back(task, attempt);
+                thread::sleep(POLL_INTERVAL);
+            }
+            Err(AskError::NoAnswer(NoAnswer::PeerGone { .. })) if attempt < MAX_ATTEMPTS => {
+                lock(queue).put_back(task, attempt + 1);
+                println!("task {id} will run again, because worker {worker} is gone");
+            }
+            Err(error) => {
+                lock(queue).running.remove(&id);
+                println!("task {id} fails at worker {worker}: {error}");
             }
         }
     }
-}
-
-/// Returns whether the task exceeds the limit for a message, so that waiting would not help.
-fn is_too_large(error: &AskError) -> bool {
-    let AskError::NoAnswer(NoAnswer::Returned { reason, .. }) = error else { return false };
-    matches!(reason, ReturnReason::TooLarge { .. })
-}
-
-/// Sleeps, but does not hold up the stop.
-fn pause(time: Duration, stop: &Stop) {
-    let end = Instant::now() + time;
-    while Instant::now() < end && !stop.is_requested() {
-        thread::sleep(MIN_PAUSE);
-    }
+    Ok(())
 }
 
 fn lock(queue: &Mutex<Queue>) -> MutexGuard<'_, Queue> {
     queue.lock().expect("no thread panics while it has the queue")
 }
 
-#[derive(Default, Serialize, Deserialize)]
+/// The tasks that this run has yet to finish.
 struct Queue {
-    waiting: VecDeque<Entry>,
-    /// The tasks that were given up.
-    failed: Vec<Entry>,
-    /// How many tasks the threads have taken.
-    #[serde(skip)]
-    running: usize,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Entry {
-    task: Task,
-    failed_at: Vec<Pid>,
+    /// Each task comes with the number of its next attempt. Retries are at the end.
+    waiting: VecDeque<(Task, u32)>,
+    running: BTreeMap<u32, Pid>,
+    results: File,
 }
 
 impl Queue {
-    /// Reads the saved queue. New tasks go through the file too, so one that JSON cannot represent
-    /// stops the boss now, and not when it has progress to save.
-    fn load() -> Result<Self, BoxError> {
-        if fs::exists(QUEUE_FILE)? {
-            println!("continuing with {QUEUE_FILE}; delete it to start over");
-        } else {
-            Self::make_up().save()?;
-        }
-        Ok(serde_json::from_slice(&fs::read(QUEUE_FILE)?)?)
+    fn load() -> Result<Self> {
+        let (results, done) = open_results().map_err(|error| format!("{RESULTS}: {error}"))?;
+        let tasks = read_tasks().map_err(|error| format!("{TASKS}: {error}"))?;
+        let missing = tasks.into_iter().filter(|task| !done.contains(&task.id));
+        let waiting = missing.map(|task| (task, 1)).collect();
+        Ok(Self { waiting, running: BTreeMap::new(), results })
     }
 
-    fn make_up() -> Self {
-        let mut queue = Self::default();
-        for id in 1..=60 {
-            let task = Task { id, seconds: f64::from(id % 4 + 1) / 4.0 };
-            queue.waiting.push_back(Entry { task, failed_at: Vec::new() });
-        }
-        queue
+    fn len(&self) -> usize {
+        self.waiting.len() + self.running.len()
     }
 
-    /// Replaces the file in one step, so that a crash cannot leave half of it.
-    fn save(&self) -> Result<(), BoxError> {
-        let new_file = format!("{QUEUE_FILE}.new");
-        fs::write(&new_file, serde_json::to_vec(self)?)?;
-        fs::File::open(&new_file)?.sync_all()?;
-        Ok(fs::rename(new_file, QUEUE_FILE)?)
+    /// Only a worker's first slot takes retries. Otherwise, a task that kills its workers would use
+    /// up the attempts of the task beside it.
+    fn take(&mut self, worker: Pid, slot: usize) -> Option<(Task, u32)> {
+        let (task, attempt) =
+            self.waiting.pop_front_if(|(_, attempt)| *attempt == 1 || slot == 0)?;
+        self.running.insert(task.id, worker);
+        Some((task, attempt))
     }
 
-    fn unfinished(&self) -> usize {
-        self.waiting.len() + self.running
-    }
-
-    /// Takes the first task that has not failed at this worker.
-    fn take_for(&mut self, worker: Pid) -> Option<Entry> {
-        let index = self.waiting.iter().position(|entry| !entry.failed_at.contains(&worker))?;
-        self.running += 1;
-        self.waiting.remove(index)
-    }
-
-    /// Counts a task as done, and returns how many are left.
-    fn complete(&mut self) -> usize {
-        self.running -= 1;
-        self.unfinished()
-    }
-
-    fn put_back(&mut self, entry: Entry) {
-        self.running -= 1;
-        self.waiting.push_front(entry);
-    }
-
-    fn fail(&mut self, mut entry: Entry, worker: Pid) {
-        entry.failed_at.push(worker);
-        if entry.failed_at.len() < MAX_ATTEMPTS {
-            self.put_back(entry);
-        } else {
-            self.running -= 1;
-            self.failed.push(entry);
+    fn put_back(&mut self, task: Task, attempt: u32) {
+        self.running.remove(&task.id);
+        match attempt {
+            1 => self.waiting.push_front((task, attempt)),
+            _ => self.waiting.push_back((task, attempt)),
         }
     }
+
+    fn complete(&mut self, id: u32, output: &Output) -> Result<()> {
+        self.running.remove(&id);
+        let line = serde_json::to_string(&(id, output))? + "\n";
+        let length = self.results.metadata()?.len();
+        if let Err(error) = self.results.write_all(line.as_bytes()) {
+            self.results.set_len(length)?; // a full disk must not leave half a line
+            return Err(error.into());
+        }
+        Ok(())
+    }
+}
+
+fn read_tasks() -> Result<Vec<Task>> {
+    let text = fs::read_to_string(TASKS)?;
+    let tasks: Vec<Task> = serde_json::from_str(text.trim_prefix('\u{feff}'))?;
+    let mut ids = HashSet::new();
+    for task in &tasks {
+        if !ids.insert(task.id) {
+            return Err(format!("two tasks have the id {}", task.id).into());
+        }
+    }
+    Ok(tasks)
+}
+
+/// Opens the results for appending, and returns the ids of the tasks that are done.
+fn open_results() -> Result<(File, HashSet<u32>)> {
+    let mut file = File::options().append(true).create(true).open(RESULTS)?;
+    // The previous boss may still be stopping, and adding results.
+    file.try_lock().map_err(|error| format!("is another boss running? {error}"))?;
+    let bytes = fs::read(RESULTS)?;
+    let text = bytes.trim_prefix("\u{feff}".as_bytes());
+    let mut results = serde_json::Deserializer::from_slice(text).into_iter::<(u32, Output)>();
+    let mut done = HashSet::new();
+    for result in &mut results {
+        match result {
+            Ok((id, _)) => done.insert(id),
+            Err(error) if error.is_eof() => break,
+            Err(error) => return Err(error.into()),
+        };
+    }
+    // A crash can leave half a line at the end, and an editor a whole one without its newline.
+    let (whole, half) = text.split_at(results.byte_offset());
+    file.set_len((bytes.len() - half.len()) as u64)?;
+    if !whole.is_empty() && !whole.ends_with(b"\n") {
+        file.write_all(b"\n")?;
+    }
+    Ok((file, done))
 }

@@ -1,15 +1,18 @@
-//! Runs the example `farm` through its mishaps. The lines that its processes print are the ledger.
+//! Runs the example `farm` through each mishap in its table, and gives it files as users save them.
+//! The lines that its processes print are the ledger.
 
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
-use std::time::Instant;
 
 use harness::{BOUND, Process, Signal, Site, example, wait_until};
 use raft_cluster::{Envelope, Mailbox, Pid, Server};
-use serde_json::{Value, json};
+use serde_json::json;
 
 const BOSS: u32 = 1;
-const WORKERS: [u32; 4] = [2, 3, 4, 5];
+const ALL: [u32; 3] = [BOSS, 2, 3];
+
+const TASKS: &str = "tasks.json";
+const RESULTS: &str = "results.jsonl";
 
 /// The seconds of tasks that succeed, fail, and never end.
 const SHORT: f64 = 0.1;
@@ -23,22 +26,31 @@ struct Farm {
 }
 
 impl Farm {
-    /// Queues a task for each of these durations, with ids from 0 on, and starts these servers.
-    fn start(tasks: &[f64], pids: &[u32]) -> Self {
-        let site = Site::of(&[1, 2, 3, 4, 5]);
-        let entry =
-            |(id, seconds)| json!({"task": {"id": id, "seconds": seconds}, "failed_at": []});
-        let waiting: Vec<_> = tasks.iter().enumerate().map(entry).collect();
-        site.write("queue.json", json!({"waiting": waiting, "failed": []}).to_string());
-        let mut farm = Self { processes: BTreeMap::new(), ledger: Vec::new(), site };
-        farm.start_servers(pids);
+    fn at(site: Site) -> Self {
+        Self { processes: BTreeMap::new(), ledger: Vec::new(), site }
+    }
+
+    /// Configures these servers, and writes the tasks.
+    fn new(pids: &[u32], tasks: &[f64]) -> Self {
+        let farm = Self::at(Site::of(pids));
+        farm.write_tasks(tasks);
         farm
     }
 
-    fn start_servers(&mut self, pids: &[u32]) {
+    /// Writes a task for each of these durations, with ids from 1 on.
+    fn write_tasks(&self, tasks: &[f64]) {
+        let task = |(id, seconds)| json!({"id": id, "seconds": seconds});
+        let tasks: Vec<_> = (1..).zip(tasks).map(task).collect();
+        self.site.write(TASKS, serde_json::to_string_pretty(&tasks).unwrap());
+    }
+
+    fn spawn(&self, pid: u32) -> Process {
+        Process::spawn(self.site.command(example("farm")).arg(pid.to_string()))
+    }
+
+    fn start(&mut self, pids: &[u32]) {
         for &pid in pids {
-            let process = Process::spawn(self.site.command(example("farm")).arg(pid.to_string()));
-            self.processes.insert(pid, process);
+            self.processes.insert(pid, self.spawn(pid));
             // A worker that listens also handles signals. The boss may be gone again at once.
             if pid != BOSS {
                 wait_until(|| UnixStream::connect(self.site.socket(pid)).is_ok());
@@ -61,215 +73,271 @@ impl Farm {
         let finished = self.processes.remove(&pid).unwrap().finish();
         println!("server {pid}: {}", finished.text());
         self.ledger.extend(finished.stdout);
+        self.ledger.extend(finished.stderr);
         finished.code
     }
 
-    /// Stops these servers at once. Each must succeed.
+    /// Waits until the boss fails, and checks the end of its output.
+    #[track_caller]
+    fn await_failure(&mut self, text: &str) {
+        assert_eq!(self.await_exit(BOSS), Some(1));
+        self.assert_last_line(text);
+    }
+
+    #[track_caller]
+    fn assert_last_line(&self, text: &str) {
+        let line = self.ledger.last().unwrap();
+        assert!(line.contains(text), "{line}");
+    }
+
+    /// Stops these servers at once. The boss must have tasks left, and each worker must succeed.
     fn stop(&mut self, pids: &[u32]) {
         for pid in pids {
             self.processes[pid].signal(Signal::TERM);
         }
         for &pid in pids {
-            assert_eq!(self.await_exit(pid), Some(0));
+            match pid {
+                BOSS => self.await_failure("tasks have no result yet"),
+                worker => assert_eq!(self.await_exit(worker), Some(0)),
+            }
         }
     }
 
-    /// Waits until the boss has run out of tasks, and stops the workers.
-    fn finish(&mut self) {
+    fn kill(&mut self, pid: u32) {
+        self.processes[&pid].signal(Signal::KILL);
+        assert_eq!(self.await_exit(pid), None);
+    }
+
+    /// Waits until the boss succeeds, and stops the workers. Each task must have one result.
+    #[track_caller]
+    fn finish(&mut self, tasks: u32) {
         assert_eq!(self.await_exit(BOSS), Some(0));
         let workers: Vec<_> = self.processes.keys().copied().collect();
         self.stop(&workers);
-        assert!(self.saved("waiting").is_empty());
+        assert_eq!(self.done(), Vec::from_iter(1..=tasks));
     }
 
-    /// Returns the ids in a list of the saved queue.
-    fn saved(&self, list: &str) -> Vec<u32> {
-        let queue: Value = self.site.read("queue.json").parse().unwrap();
-        let id = |entry: &Value| entry["task"]["id"].as_u64().unwrap() as u32;
-        queue[list].as_array().unwrap().iter().map(id).collect()
+    /// Returns the ids in the file of results, sorted.
+    fn done(&self) -> Vec<u32> {
+        let text = self.site.read(RESULTS);
+        let lines = text.trim_prefix('\u{feff}').lines().filter(|line| !line.is_empty());
+        let id = |line| serde_json::from_str::<(u32, String)>(line).unwrap().0;
+        let mut ids: Vec<_> = lines.map(id).collect();
+        ids.sort_unstable();
+        ids
     }
 
-    /// Returns the task and the worker of each line such as "task 7 begins at worker 2", in order.
-    fn entries(&self, verb: &str) -> Vec<(u32, u32)> {
-        let parse = |line: &String| {
-            let (task, rest) =
-                line.strip_prefix("task ")?.split_once(&format!(" {verb} at worker "))?;
-            Some((task.parse().unwrap(), rest.split(':').next()?.parse().unwrap()))
-        };
-        let mut entries: Vec<_> = self.ledger.iter().filter_map(parse).collect();
-        entries.sort_unstable();
-        entries
-    }
-
-    fn tasks(&self, verb: &str) -> Vec<u32> {
-        self.entries(verb).into_iter().map(|(task, _)| task).collect()
-    }
-
-    #[track_caller]
-    fn assert_each_ran_once(&self, ids: impl IntoIterator<Item = u32>) {
-        let ids = Vec::from_iter(ids);
-        assert_eq!(self.tasks("begins"), ids);
-        assert_eq!(self.tasks("is done"), ids);
-        assert_eq!(self.entries("fails"), []);
+    /// Returns the id in each line such as "task 7 begins at worker 2", sorted.
+    fn begun(&self) -> Vec<u32> {
+        let id = |line: &String| line.strip_prefix("task ")?.split_once(" begins")?.0.parse().ok();
+        let mut ids: Vec<_> = self.ledger.iter().filter_map(id).collect();
+        ids.sort_unstable();
+        ids
     }
 }
 
-#[test]
-fn one_command_runs_the_farm_and_continues_after_ctrl_c() {
-    let mut farm = Farm { processes: BTreeMap::new(), ledger: Vec::new(), site: Site::empty() };
-    let start = |farm: &mut Farm| {
-        farm.processes.insert(BOSS, Process::spawn(&mut farm.site.command(example("farm"))));
-    };
-    start(&mut farm);
-    farm.await_line(BOSS, "(59 left)");
-    farm.processes[&BOSS].signal(Signal::INT);
-    assert_eq!(farm.await_exit(BOSS), Some(0));
-    assert!(!farm.saved("waiting").is_empty());
-
-    start(&mut farm);
-    farm.finish();
-    farm.assert_each_ran_once(1..=60);
+fn next_question(mailbox: &Mailbox) -> Envelope {
+    mailbox.inbox.recv_timeout(BOUND).unwrap()
 }
 
 #[test]
-fn restarts_of_each_server_and_of_all_lose_and_repeat_no_task() {
-    const ALL: [u32; 5] = [1, 2, 3, 4, 5];
+fn graceful_stops_of_each_server_and_of_all_lose_and_repeat_no_task() {
     // More than the restarts can use up, however long they take.
-    let mut farm = Farm::start(&[SHORT; 10_000], &ALL);
-    for pids in [&[2][..], &[3], &[BOSS], &WORKERS, &ALL, &ALL] {
+    let mut farm = Farm::new(&ALL, &[SHORT; 10_000]);
+    farm.start(&ALL);
+    for pids in [&[2][..], &[BOSS], &[2, 3], &ALL] {
         for &pid in pids {
             farm.ledger.extend(farm.processes[&pid].stdout.unread());
             farm.await_line(pid, "task ");
         }
         farm.stop(pids);
-        farm.start_servers(pids);
+        farm.start(pids);
     }
     for pid in ALL {
         farm.await_line(pid, "task ");
     }
     farm.stop(&ALL);
 
-    let mut is_waiting = [false; 10_000];
-    for id in farm.saved("waiting") {
-        assert!(!std::mem::replace(&mut is_waiting[id as usize], true), "{id} waits twice");
-    }
-    farm.assert_each_ran_once((0..10_000).filter(|id| !is_waiting[*id as usize]));
+    let done = farm.done();
+    assert_eq!(farm.begun(), done);
+    assert!(done.is_sorted_by(|a, b| a < b), "a task has two results: {done:?}");
 }
 
 #[test]
-fn a_slow_worker_holds_only_the_tasks_of_its_slots() {
-    let mut farm = Farm::start(&[0.0; 20], &[]);
-    let (mailbox, slow) = farm.play(2);
-    farm.start_servers(&[BOSS]);
-    let held = [(); 2].map(|()| mailbox.inbox.recv_timeout(BOUND).unwrap());
-    farm.start_servers(&[3, 4, 5]);
-
-    farm.await_line(BOSS, "(2 left)");
-    assert!(mailbox.inbox.is_empty());
-    for question in held {
-        slow.asker().answer_json(&question, "at last").unwrap();
-    }
-    farm.finish();
-    assert_eq!(farm.tasks("is done"), Vec::from_iter(0..20));
-    assert_eq!(farm.tasks("begins").len(), 18);
-}
-
-#[test]
-fn a_worker_that_fails_everything_gets_growing_pauses_and_costs_no_task() {
-    let mut farm = Farm::start(&[SHORT; 40], &[]);
-    let (mailbox, broken) = farm.play(2);
-    let asker = broken.asker();
-    let began = Instant::now();
-    farm.start_servers(&[BOSS]);
-    for _ in 0..10 {
-        asker.refuse(&mailbox.inbox.recv_timeout(BOUND).unwrap(), "disk full").unwrap();
-    }
-    // One of its two slots has paused four times. A busy machine can only make that longer.
-    assert!(began.elapsed().as_millis() >= 100 + 200 + 400 + 800);
-
-    farm.start_servers(&[3, 4, 5]);
-    wait_until(|| {
-        for question in mailbox.inbox.try_iter() {
-            asker.refuse(&question, "disk full").unwrap();
-        }
-        farm.processes.get_mut(&BOSS).unwrap().exit_status().is_some()
-    });
-    farm.finish();
-    assert_eq!(farm.tasks("is done"), Vec::from_iter(0..40));
-    assert!(farm.saved("failed").is_empty());
-}
-
-#[test]
-fn a_bad_task_is_given_up_after_three_workers_although_the_fourth_is_dead() {
-    let mut farm = Farm::start(&[SHORT, INVALID, SHORT], &[BOSS, 2, 3, 4]);
-    farm.finish();
-    assert_eq!(farm.entries("fails"), [(1, 2), (1, 3), (1, 4)]);
-    assert_eq!(farm.tasks("is done"), [0, 2]);
-    assert_eq!(farm.saved("failed"), [1]);
-}
-
-#[test]
-fn a_crash_of_a_worker_repeats_only_its_tasks() {
-    let mut farm = Farm::start(&[1.0; 12], &[BOSS, 2, 3, 4, 5]);
+fn the_tasks_of_a_crashed_worker_go_to_the_end_of_the_queue_and_get_three_attempts() {
+    let mut farm = Farm::new(&[BOSS, 2], &[ENDLESS, ENDLESS, SHORT, SHORT]);
+    farm.start(&[BOSS, 2]);
     farm.await_line(2, "begins");
-    farm.processes[&2].signal(Signal::KILL);
-    assert_eq!(farm.await_exit(2), None);
-    farm.start_servers(&[2]);
-    farm.finish();
+    farm.await_line(2, "begins");
+    farm.kill(2);
 
-    assert_eq!(farm.tasks("is done"), Vec::from_iter(0..12));
-    let failures = farm.entries("fails");
-    assert!(matches!(failures[..], [(_, 2)] | [(_, 2), (_, 2)]), "{failures:?}");
-    let mut other_attempts = farm.entries("begins");
-    other_attempts.retain(|attempt| !failures.contains(attempt));
-    assert_eq!(other_attempts, farm.entries("is done"));
-}
-
-#[test]
-fn tasks_that_hang_give_up_their_slots_and_hold_up_no_stop() {
-    let mut farm = Farm::start(&[ENDLESS; 20], &[BOSS, 2]);
-    // The worker has two slots.
+    farm.start(&[2]);
+    farm.await_line(BOSS, "is done");
+    farm.await_line(BOSS, "is done");
     for _ in 0..3 {
         farm.await_line(2, "begins");
     }
-    farm.stop(&[BOSS, 2]);
+    farm.kill(2);
 
-    assert_eq!(farm.tasks("fails"), farm.tasks("begins"));
-    assert!(farm.ledger.iter().any(|line| line.ends_with("the task hangs")));
-    assert_eq!(farm.saved("waiting").len(), 20);
+    // Retries run one at a time, so each crash costs only one attempt.
+    for _ in 0..3 {
+        farm.start(&[2]);
+        farm.await_line(2, "begins");
+        farm.kill(2);
+    }
+    farm.await_failure("2 tasks have no result yet");
+    assert_eq!(farm.begun(), [1, 1, 1, 2, 2, 2, 3, 4]);
+    assert_eq!(farm.done(), [3, 4]);
+}
+
+#[test]
+fn the_run_after_a_crash_of_the_boss_does_the_tasks_that_have_no_result() {
+    let mut farm = Farm::new(&ALL, &[0.0; 20]);
+    let tasks = farm.site.read(TASKS);
+    let (mailbox, slow) = farm.play(2);
+    farm.start(&[BOSS]);
+    let _held = [next_question(&mailbox), next_question(&mailbox)];
+    farm.start(&[3]);
+    for _ in 0..18 {
+        farm.await_line(BOSS, "is done");
+    }
+    farm.kill(BOSS);
+    drop(slow);
+
+    farm.start(&[BOSS, 2]);
+    farm.finish(20);
+    assert_eq!(farm.begun(), Vec::from_iter(1..=20));
+    assert_eq!(farm.site.read(TASKS), tasks);
+}
+
+#[test]
+fn a_task_that_fails_is_left_to_the_next_run() {
+    let mut farm = Farm::new(&ALL, &[SHORT, INVALID, SHORT]);
+    farm.start(&ALL);
+    farm.await_line(BOSS, "task 2 fails");
+    farm.assert_last_line("negative");
+    farm.await_failure("1 task has no result yet");
+
+    farm.write_tasks(&[SHORT; 3]);
+    farm.start(&[BOSS]);
+    farm.finish(3);
+    assert_eq!(farm.begun(), [1, 2, 2, 3]);
+}
+
+#[test]
+fn a_worker_that_fails_every_task_takes_most_of_a_run_but_loses_none() {
+    let mut farm = Farm::new(&ALL, &[0.0; 20]);
+    let (broken_mailbox, broken) = farm.play(2);
+    let (slow_mailbox, slow) = farm.play(3);
+    farm.start(&[BOSS]);
+    let held = [next_question(&slow_mailbox), next_question(&slow_mailbox)];
+    for _ in 0..18 {
+        broken.asker().refuse(&next_question(&broken_mailbox), "disk full").unwrap();
+    }
+    for question in held {
+        slow.asker().answer_json(&question, "at last").unwrap();
+    }
+    farm.await_failure("18 tasks have no result yet");
+    drop((broken, slow));
+
+    farm.start(&ALL);
+    farm.finish(20);
+}
+
+#[test]
+fn a_task_that_hangs_is_named_and_keeps_its_slot_until_its_worker_restarts() {
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0; 5]);
+    let (mailbox, worker) = farm.play(2);
+    farm.start(&[BOSS]);
+    let hung: serde_json::Value = next_question(&mailbox).parse_json().unwrap();
+    for _ in 0..4 {
+        worker.asker().answer_json(&next_question(&mailbox), "at once").unwrap();
+    }
+    farm.await_line(BOSS, &format!("task {} is running at worker 2", hung["id"]));
+    assert!(mailbox.inbox.is_empty());
+    drop(worker);
+
+    farm.start(&[2]);
+    farm.finish(5);
+    assert_eq!(json!(farm.begun()), json!([hung["id"]]));
+}
+
+#[test]
+fn one_command_runs_the_farm_and_continues_after_ctrl_c() {
+    let mut farm = Farm::at(Site::empty());
+    let start = |farm: &mut Farm| {
+        farm.processes.insert(BOSS, Process::spawn(&mut farm.site.command(example("farm"))));
+    };
+    start(&mut farm);
+    farm.await_line(BOSS, "is done");
+    farm.processes[&BOSS].signal(Signal::INT);
+    farm.await_failure("tasks have no result yet");
+
+    start(&mut farm);
+    farm.finish(60);
+    assert_eq!(farm.begun(), Vec::from_iter(1..=60));
 }
 
 #[test]
 fn boss_and_worker_survive_a_stray_message() {
-    let mut farm = Farm::start(&[SHORT; 10_000], &[BOSS, 2]);
-    let (mailbox, stranger) = farm.play(5);
+    let mut farm = Farm::new(&ALL, &[SHORT; 10_000]);
+    farm.start(&[BOSS, 2]);
+    let (mailbox, stranger) = farm.play(3);
     for pid in [BOSS, 2] {
         mailbox.outbox.send(Envelope::to(Pid::new(pid), "hello")).unwrap();
         stranger.flush(Pid::new(pid), BOUND).unwrap();
     }
     stranger.shutdown().unwrap();
-    // A service handles its inbox before it exits, so a failure would show in its exit code.
+    // A service handles its inbox before it exits, so a failure would show in its last words.
     farm.stop(&[BOSS, 2]);
 }
 
 #[test]
-fn a_task_that_is_too_large_to_send_is_given_up() {
-    let mut farm = Farm::start(&[SHORT], &[]);
-    let config = farm.site.config();
-    let start = |pid| Server::builder(&config, Pid::new(pid)).max_message(8).start().unwrap();
-    let workers = [2, 3, 4].map(start);
-    farm.start_servers(&[BOSS]);
-    farm.finish();
-
-    assert_eq!(farm.entries("fails"), [(0, 2), (0, 3), (0, 4)]);
-    assert_eq!(farm.saved("failed"), [0]);
-    assert!(workers.iter().all(|(mailbox, _)| mailbox.inbox.is_empty()));
+fn a_second_boss_refuses_to_start() {
+    let mut farm = Farm::new(&[BOSS, 2], &[ENDLESS]);
+    farm.start(&[BOSS, 2]);
+    farm.await_line(2, "begins");
+    let second = farm.spawn(BOSS).finish();
+    assert_eq!(second.code, Some(1));
+    assert!(second.text().contains("is another boss running?"), "{}", second.text());
 }
 
 #[test]
-fn the_boss_refuses_a_configuration_that_lacks_a_worker() {
-    let site = Site::of(&[1, 2, 3, 5]);
-    let finished = Process::spawn(site.command(example("farm")).arg("1")).finish();
-    assert_eq!(finished.code, Some(1));
-    assert!(finished.text().contains("config.json does not list worker 4"), "{}", finished.text());
+fn the_boss_reads_its_files_as_editors_and_crashes_leave_them() {
+    let edits: [fn(&str) -> String; 4] = [
+        |text| format!("\u{feff}{text}"),
+        |text| text.replace('\n', "\r\n"),
+        |text| text.replace('\n', "\n\n"),
+        |text| text.trim_end().to_owned(),
+    ];
+    let results = "[1,\"done\"]\n[2,\"done\"]\n";
+    let run = |edit_tasks: fn(&str) -> String, results: String| {
+        let mut farm = Farm::new(&[BOSS, 2], &[0.0; 4]);
+        farm.site.write(TASKS, edit_tasks(&farm.site.read(TASKS)));
+        farm.site.write(RESULTS, results);
+        farm.start(&[2, BOSS]);
+        farm.finish(4);
+        assert_eq!(farm.begun(), [3, 4]);
+    };
+    for edit in edits {
+        run(edit, edit(results));
+    }
+    run(str::to_owned, format!("{results}[3,\"do"));
+}
+
+#[test]
+fn the_boss_names_the_mistake_in_a_file_and_leaves_the_file_alone() {
+    let same_id = r#"[{"id": 7, "seconds": 1}, {"id": 7, "seconds": 2}]"#;
+    let no_worker = harness::configuration(&[(BOSS, "127.0.0.1:4001".to_owned())]);
+    for (file, text, mistake) in [
+        (TASKS, same_id, "tasks.json: two tasks have the id 7"),
+        (RESULTS, "[1,\"done\"]\noops\n[2,\"done\"]\n", "results.jsonl: expected value at line 2"),
+        ("config.json", &no_worker, "config.json lists no worker"),
+    ] {
+        let mut farm = Farm::new(&ALL, &[SHORT; 3]);
+        farm.site.write(file, text);
+        farm.start(&[BOSS]);
+        farm.await_failure(mistake);
+        assert_eq!(farm.site.read(file), text);
+    }
 }
