@@ -146,11 +146,16 @@ impl Table {
         set
     }
 
-    /// Abandons the newest calls of a set up to the serial number `newest`, and all that it starts
-    /// later. Returns their closures, which the caller must drop without the lock, and the number at
-    /// which to continue.
-    pub(super) fn abandon(&mut self, set: SetId, newest: u64) -> (Vec<OnResult>, Option<u64>) {
+    /// Keeps a set from starting further calls. Returns the serial number of its newest open one.
+    pub(super) fn close_set(&mut self, set: SetId) -> Option<u64> {
         self.sets.remove(&set);
+        let range = CallId { set, serial: 0 }..=CallId { set, serial: u64::MAX };
+        self.calls.range(range).next_back().map(|(id, _)| id.serial)
+    }
+
+    /// Abandons the newest calls of a set up to the serial number `newest`. Returns their closures,
+    /// which the caller must drop without the lock, and the number at which to continue.
+    pub(super) fn abandon(&mut self, set: SetId, newest: u64) -> (Vec<OnResult>, Option<u64>) {
         let range = CallId { set, serial: 0 }..=CallId { set, serial: newest };
         // The newest call goes first, so that no waiting one takes the place of an older one.
         let mut ids = self.calls.range(range).rev().map(|(id, _)| *id);
