@@ -169,12 +169,16 @@ impl Call {
         Envelope { role: Role::QUESTION, ..message.for_incarnation(attempt.process) }
     }
 
-    /// Returns the peer that an error names: the one that has the question or is to get it, or else
-    /// the one that was asked last, or else the preferred one.
+    /// Returns the peer that an error names: the one that has the question or is to get it. If there
+    /// is none, it is a peer that the call waits for: the one that was asked last, or else the
+    /// preferred one.
     pub(super) fn awaited_peer(&self, peers: &Peers) -> Option<Pid> {
-        let target = self.route.target(peers).filter(|_| self.attempt.is_none());
-        let preferred = || self.route.candidates.iter().find(|pid| peers.contains_key(pid));
-        target.or(self.asked).or_else(|| preferred().copied())
+        if let Some(attempt) = self.attempt {
+            return Some(attempt.peer);
+        }
+        let mut candidates = self.asked.iter().chain(&*self.route.candidates).copied();
+        let awaited = candidates.find(|pid| self.route.waits_for(*pid, peers));
+        self.route.target(peers).or(awaited).or(self.asked)
     }
 
     pub(super) fn may_have_run(&self) -> bool {
@@ -212,6 +216,12 @@ impl Route {
         self.candidates.iter().copied().find(|pid| {
             peers.get(pid).is_some_and(|peer| is_wanted(peer) && self.skipped(*pid, peer).is_none())
         })
+    }
+
+    /// Returns `false` for a candidate that is no peer, or at which the question has failed.
+    fn waits_for(&self, pid: Pid, peers: &Peers) -> bool {
+        let Some(peer) = peers.get(&pid) else { return false };
+        self.skipped(pid, peer).is_none_or(|skipped| skipped.error.is_none())
     }
 
     /// Returns the error for a call without a target, unless a candidate is worth waiting for.

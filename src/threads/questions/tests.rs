@@ -471,3 +471,26 @@ fn an_error_says_that_the_peer_has_declined_the_question() {
         assert!(error.ends_with("; peer 2 has declined the question"), "{error}");
     }
 }
+
+#[test]
+fn an_error_names_the_replica_that_is_down_and_not_one_that_cannot_take_the_question() {
+    let mishaps: [fn(&Bench); 2] = [
+        |bench| {
+            let question = bench.send_one();
+            bench.table().return_to_asker(PEER, &question, ReturnReason::TooLarge { limit: 1 });
+        },
+        |bench| bench.table().remove(PEER),
+    ];
+    let timed_out = NoAnswer::TimedOut { pid: OTHER, diagnosis: None, may_have_run: false };
+    let gone = NoAnswer::PeerGone { pid: OTHER, diagnosis: None, may_have_run: false };
+    for mishap in mishaps {
+        for (on_absence, expected) in [(OnAbsence::Wait, &timed_out), (OnAbsence::Fail, &gone)] {
+            let bench = Bench { on_absence, ..Bench::new() };
+            bench.table().note_gone(OTHER);
+            let (call, result) = bench.start(None, &[PEER, OTHER], "pay 5".into());
+            mishap(&bench);
+            bench.table().time_out(call);
+            assert_eq!(&error(&result), expected);
+        }
+    }
+}
