@@ -288,6 +288,16 @@ fn blocked_calls_turn_to_a_preferred_replica_that_comes_up() {
 }
 
 #[test]
+fn blocked_calls_leave_a_replica_that_drains() {
+    let bench = Bench::new();
+    bench.bring_up(OTHER, FIRST);
+    start_many(&bench, MAX_IN_FLIGHT + 1, &[PEER, OTHER]);
+    // The replica has read all its questions, so the drain frees no capacity.
+    bench.table().note_stopping(PEER, FIRST, &[]);
+    assert_eq!(bench.send_one().to, OTHER.into());
+}
+
+#[test]
 fn blocked_and_new_calls_leave_a_replica_whose_inbox_is_closed() {
     let bench = Bench::new();
     bench.bring_up(OTHER, FIRST);
