@@ -1,8 +1,12 @@
 //! The calls that wait for a peer, or for capacity at a peer.
 //!
-//! A million calls may be waiting, so an event must not visit each of them. Calls with equal
-//! [routes](Route) would choose the same peer, and therefore share a queue, of which only the *head*
-//! is scheduled. A head is either *runnable*, or *parked* until something changes.
+//! A million calls may be waiting. Those with equal [routes](Route) would choose the same peer, and
+//! therefore share a queue, of which only the *head* is scheduled. A head is either *runnable*, or
+//! *parked* until something changes.
+//!
+//! An answer visits only the heads that can use the capacity which it frees. But a change in the
+//! state of a peer visits all heads. Usually they are few, but if callers shuffle a long list of
+//! replicas, nearly every call has a queue of its own.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
