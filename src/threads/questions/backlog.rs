@@ -11,7 +11,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 
-use super::call::{Priority, Route};
+use super::call::Route;
+use super::id::Priority;
 use crate::id::Pid;
 
 #[derive(Default)]

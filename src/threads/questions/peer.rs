@@ -6,7 +6,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use crossbeam_channel::Sender;
 
-use super::call::{CallId, Priority, SetId};
+use super::id::{CallId, Priority, SetId};
 use crate::diagnosis::Condition;
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};

@@ -4,16 +4,20 @@
 //! itself, but only wakes calls in the [`Backlog`]. Those are [scheduled](Table::schedule) by their
 //! [`Priority`] before the lock is freed, so none overtakes another.
 
+#[cfg(test)]
+pub(super) mod inspect;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use crossbeam_channel::Sender;
 
-use super::backlog::Backlog;
-use super::call::{Attempt, Call, CallId, CallResult, OnAbsence, OnResult, Priority, SetId};
-use super::deadline::QuestionId;
 #[cfg(test)]
-use super::inspect::Passed;
+use self::inspect::Passed;
+use super::backlog::Backlog;
+use super::call::{Attempt, Call, CallResult, OnAbsence, OnResult};
+use super::deadline::QuestionId;
+use super::id::{CallId, Priority, SetId};
 use super::peer::{Admitted, Capacity, Peer, Peers, Status};
 use super::refusal::{self, Meaning};
 use crate::diagnosis::Diagnosis;
@@ -22,7 +26,6 @@ use crate::id::{Incarnation, Pid};
 use crate::message::{Delivery, Envelope, Recipient};
 use crate::no_answer::NoAnswer;
 use crate::threads::request::Request;
-use crate::threads::shared::ServerOptions;
 use crate::time::Time;
 
 /// The step from the number of one question to that of the next. An application can overwrite the
@@ -76,9 +79,9 @@ pub(crate) struct Table {
     max_message: u32,
     work_budget: usize,
     capacity: Capacity,
-    pub(super) calls: BTreeMap<CallId, Box<Call>>,
+    calls: BTreeMap<CallId, Box<Call>>,
     peers: Peers,
-    pub(super) backlog: Backlog,
+    backlog: Backlog,
     /// `false` once a drain leaves no time to wait for a peer.
     waits_for_peers: bool,
     /// The sets whose results the application still wants.
@@ -90,7 +93,7 @@ pub(crate) struct Table {
     /// Wakes the output thread if that is too late.
     requests: Sender<Request>,
     /// Opens the outbox for the questions to a peer.
-    pub(super) open_outbox: Box<dyn Fn(Pid) -> Sender<Envelope> + Send>,
+    open_outbox: Box<dyn Fn(Pid) -> Sender<Envelope> + Send>,
     next_serial: u64,
     pub(super) next_number: u32,
     end: Option<End>,
@@ -98,28 +101,28 @@ pub(crate) struct Table {
     pub(super) ended: Vec<(Box<Call>, Option<CallResult>)>,
     /// A log of what has happened to the questions, for the simulation.
     #[cfg(test)]
-    pub(super) passed: Vec<Passed>,
+    passed: Vec<Passed>,
 }
 
 // What the application does.
 impl Table {
     pub(crate) fn new(
-        options: &ServerOptions,
+        own: Pid,
+        peers: &[Pid],
+        max_message: u32,
+        outbox_capacity: usize,
+        CallLimits { max_in_flight, work_budget }: CallLimits,
         requests: Sender<Request>,
         open_outbox: impl Fn(Pid) -> Sender<Envelope> + Send + 'static,
     ) -> Self {
-        let CallLimits { max_in_flight, work_budget } = options.call_limits;
         Self {
-            own: options.own,
-            max_message: options.limits.max_message,
+            own,
+            max_message,
             work_budget,
             // Nobody blocks in the outbox, so it needs space for at least one question.
-            capacity: Capacity {
-                max_in_flight,
-                outbox: options.outbox_capacity.clamp(1, max_in_flight),
-            },
+            capacity: Capacity { max_in_flight, outbox: outbox_capacity.clamp(1, max_in_flight) },
             calls: BTreeMap::new(),
-            peers: options.peers.iter().map(|pid| (*pid, Peer::default())).collect(),
+            peers: peers.iter().map(|pid| (*pid, Peer::default())).collect(),
             backlog: Backlog::default(),
             waits_for_peers: true,
             sets: BTreeSet::new(),

@@ -8,9 +8,8 @@ use super::*;
 use crate::event::ReturnReason;
 use crate::id::Incarnation;
 use crate::no_answer::NoAnswer;
-use crate::tests::fixtures::{PEER, VirtualClock, at, ms, options, process};
+use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
 use crate::threads::request::Request;
-use crate::threads::shared::ServerOptions;
 
 const MAX_IN_FLIGHT: usize = CallLimits::DEFAULT.max_in_flight;
 const BUDGET: usize = CallLimits::DEFAULT.work_budget;
@@ -35,8 +34,9 @@ impl Bench {
         let clock = VirtualClock::new(at(0));
         let (sender, outbox) = unbounded();
         let (wake, requests) = unbounded();
-        let options = ServerOptions { peers: vec![PEER, OTHER], outbox_capacity: 2, ..options() };
-        let table = Table::new(&options, wake, move |_| sender.clone());
+        let open_outbox = move |_| sender.clone();
+        let table =
+            Table::new(OWN, &[PEER, OTHER], u32::MAX, 2, CallLimits::DEFAULT, wake, open_outbox);
         let questions = Questions::new(table, Arc::new(clock.clone()), Arc::default());
         let bench = Self { questions, clock, outbox, requests, on_absence: OnAbsence::Wait };
         bench.bring_up(PEER, FIRST);

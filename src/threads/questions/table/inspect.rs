@@ -6,11 +6,12 @@ use std::sync::MutexGuard;
 use bytes::Bytes;
 use crossbeam_channel::Sender;
 
-use super::call::Call;
-use super::{Questions, Table};
+use super::Table;
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::message::Envelope;
+use crate::threads::questions::Questions;
+use crate::threads::questions::call::Call;
 
 /// A log entry that tells the simulation what became of a question.
 #[derive(Debug)]
