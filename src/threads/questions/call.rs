@@ -100,7 +100,7 @@ struct Skipped {
     /// The error for the case that no other candidate is left. `None` if it has declined the
     /// question. It is then never asked again, but its successor is worth waiting for.
     error: Option<NoAnswer>,
-    /// An error may be a matter of the link, so it holds only for this [`Peer::session`].
+    /// The link may have caused the error, so it holds only for this [`Peer::session`].
     session: u64,
 }
 
@@ -133,8 +133,8 @@ impl Call {
         Envelope { role: Role::QUESTION, ..message.for_incarnation(attempt.process) }
     }
 
-    /// Returns the peer that an error names: the one that has the question or is to get it. If there
-    /// is none, it is a peer that the call waits for: the one that was asked last, or else the
+    /// Returns the peer that an error names: the one that has the question or will get it. If there
+    /// is none, it names a peer that the call waits for: the one that was asked last, or else the
     /// preferred one.
     pub(super) fn awaited_peer(&self, peers: &Peers) -> Option<Pid> {
         if let Some(attempt) = self.attempt {

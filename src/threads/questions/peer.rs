@@ -39,8 +39,8 @@ pub(super) struct Peer {
     pub(super) stopped: Option<Incarnation>,
     /// The last process that has closed its inbox without stopping.
     pub(super) closed: Option<Incarnation>,
-    /// The process that has done so or has left for good, unless one has come up since. No successor
-    /// is expected, so the calls up to this serial number do not wait for one.
+    /// A process that has closed its inbox or left for good, unless one has come up since. No
+    /// successor is expected, so the calls up to this serial number do not wait for one.
     pub(super) last_process: Option<(Incarnation, u64)>,
     pub(super) in_flight: InFlight,
 }
