@@ -39,9 +39,11 @@ pub(crate) enum Response {
 /// can be limited.
 #[derive(Debug, Default)]
 struct Queued {
-    /// The size of each answer in bytes, oldest first.
-    sizes: VecDeque<usize>,
+    /// The size of each answer in bytes, and whether it has taken spare space. Oldest first.
+    entries: VecDeque<(usize, bool)>,
     bytes: usize,
+    /// How many refusals have taken spare space, because the outbox was full.
+    spares: usize,
 }
 
 impl AnswerOutbox {
@@ -56,21 +58,22 @@ impl AnswerOutbox {
         mut answer: Envelope,
         response: Response,
     ) -> Result<(), TrySendError<Envelope>> {
-        let is_refusal = response == Response::Refusal;
         let mut queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner);
         queued.keep_newest(self.channel.len());
-        if queued.sizes.len() >= self.min_answers {
-            let is_spared = is_refusal && queued.sizes.len() < self.min_answers + SPARE_REFUSALS;
-            if queued.bytes >= MIN_BYTES && !is_spared {
-                return Err(TrySendError::Full(answer));
-            }
+        let has_many = queued.entries.len() >= self.min_answers;
+        let is_full = has_many && queued.bytes >= MIN_BYTES;
+        if is_full && (response == Response::Answer || queued.spares == SPARE_REFUSALS) {
+            return Err(TrySendError::Full(answer));
+        }
+        if has_many {
             // Only its length admits this answer, so it must not keep more memory alive than that.
             answer.msg = detach(&answer.msg);
         }
         let size = size_of::<Envelope>() + answer.msg.len();
         self.channel.try_send(answer)?;
-        queued.sizes.push_back(size);
+        queued.entries.push_back((size, is_full));
         queued.bytes += size;
+        queued.spares += usize::from(is_full);
         Ok(())
     }
 }
@@ -79,8 +82,11 @@ impl Queued {
     /// Forgets the sizes of answers that have left the channel. `count` is the number of answers
     /// still in the channel, which are always the newest ones.
     fn keep_newest(&mut self, count: usize) {
-        let taken = self.sizes.len().saturating_sub(count);
-        self.bytes -= self.sizes.drain(..taken).sum::<usize>();
+        let taken = self.entries.len().saturating_sub(count);
+        for (size, is_spare) in self.entries.drain(..taken) {
+            self.bytes -= size;
+            self.spares -= usize::from(is_spare);
+        }
     }
 }
 
@@ -112,12 +118,15 @@ mod tests {
     }
 
     #[test]
-    fn a_full_outbox_accepts_a_limited_number_of_refusals() {
-        let (sender, _receiver) = unbounded();
+    fn a_full_outbox_accepts_a_limited_number_of_refusals_however_many_answers_fill_it() {
+        let (sender, receiver) = unbounded();
         let outbox = AnswerOutbox::new(sender, 4);
-        assert_eq!(fill(&outbox, 16 << 20), 4);
         let refuse = || outbox.try_send(Envelope::to(PEER, "no"), Response::Refusal).ok();
-        assert_eq!(std::iter::from_fn(refuse).count(), SPARE_REFUSALS);
+        for answer_bytes in [16 << 20, 500] {
+            fill(&outbox, answer_bytes);
+            assert_eq!(std::iter::from_fn(refuse).count(), SPARE_REFUSALS);
+            receiver.try_iter().for_each(drop);
+        }
     }
 
     #[test]
