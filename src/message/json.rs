@@ -1,11 +1,23 @@
-//! Encodes JSON, but refuses NaN and infinity, which `serde_json` would silently turn into `null`.
+//! Encodes and decodes the JSON of messages.
 //!
-//! The check wraps the serializer instead of searching the value first, because some values, such
+//! The encoder refuses NaN and infinity, which `serde_json` would silently turn into `null`.
+//! That check wraps the serializer instead of searching the value first, because some values, such
 //! as those that consume an iterator, can be serialized only once.
 
 use std::fmt::Display;
 
+use serde::de::{self, DeserializeOwned};
 use serde::ser::{self, Serialize, Serializer};
+
+use crate::text::Escaped;
+
+/// Escapes the text of an error, because serde quotes an unknown variant or field as it has arrived.
+pub(super) fn from_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_slice(json).map_err(|error| {
+        // `custom` takes the line and the column from the text.
+        if error.is_data() { de::Error::custom(Escaped::text(&error)) } else { error }
+    })
+}
 
 pub(crate) fn to_json(value: &(impl Serialize + ?Sized)) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&Finite(value))
@@ -235,6 +247,17 @@ mod tests {
         let raw = RawValue::from_string("[1e999]".to_owned()).unwrap();
         let value = (shapes_with(0.1), u128::MAX, i128::MIN, Ipv4Addr::LOCALHOST, raw, None::<f64>);
         assert_eq!(to_json(&value).unwrap(), serde_json::to_vec(&value).unwrap());
+    }
+
+    #[test]
+    fn an_escaped_error_keeps_its_category_and_its_position() {
+        for json in [r#"{"a\nb": 1}"#, r#"{"Ok": 1"#, "oops"] {
+            let escaped = from_json::<Result<u8, u8>>(json.as_bytes()).unwrap_err();
+            let raw = serde_json::from_str::<Result<u8, u8>>(json).unwrap_err();
+            assert_eq!(escaped.to_string(), raw.to_string().replace('\n', r"\n"));
+            assert_eq!(escaped.classify(), raw.classify());
+            assert_eq!((escaped.line(), escaped.column()), (raw.line(), raw.column()));
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 mod backpressure;
 mod caller;
+mod escaping;
 mod quorum;
 mod refusals;
 
