@@ -1,10 +1,9 @@
 //! One call, and the rule by which it chooses a process to ask.
 
-use std::ops::Deref;
-use std::slice;
 use std::time::Duration;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::deadline::{Deadline, QuestionId};
 use super::id::{CallId, SetId};
@@ -65,31 +64,13 @@ pub(crate) enum OnAbsence {
 /// Whom a call may ask. Calls with equal routes choose alike, so they wait in one queue.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Route {
-    /// In the order of preference.
-    candidates: Candidates,
+    /// In the order of preference. Most calls have few, and then save an allocation.
+    candidates: SmallVec<Pid, 4>,
     /// At most one process of each candidate, latest last.
     skipped: Vec<Skipped>,
     pub(super) on_absence: OnAbsence,
     /// Gives `ask` queues of its own, so that the head of each queue is also its oldest.
     has_set: bool,
-}
-
-/// A list of peers. Most calls have only one, and then save an allocation.
-#[derive(Clone, PartialEq, Eq, Hash)]
-enum Candidates {
-    One(Pid),
-    Several(Box<[Pid]>),
-}
-
-impl Deref for Candidates {
-    type Target = [Pid];
-
-    fn deref(&self) -> &[Pid] {
-        match self {
-            Self::One(pid) => slice::from_ref(pid),
-            Self::Several(pids) => pids,
-        }
-    }
 }
 
 /// A process that could not take the question.
@@ -140,7 +121,7 @@ impl Call {
         if let Some(attempt) = self.attempt {
             return Some(attempt.peer);
         }
-        let mut candidates = self.asked.iter().chain(&*self.route.candidates).copied();
+        let mut candidates = self.asked.iter().chain(&self.route.candidates).copied();
         let awaited = candidates.find(|pid| self.route.waits_for(*pid, peers));
         self.route.target(peers).or(awaited).or(self.asked)
     }
@@ -159,11 +140,7 @@ impl Call {
 impl Route {
     pub(super) fn new(set: SetId, candidates: &[Pid], on_absence: OnAbsence) -> Self {
         let has_set = set != SetId::NONE;
-        let candidates = match *candidates {
-            [pid] => Candidates::One(pid),
-            _ => Candidates::Several(candidates.into()),
-        };
-        Self { candidates, skipped: Vec::new(), on_absence, has_set }
+        Self { candidates: candidates.into(), skipped: Vec::new(), on_absence, has_set }
     }
 
     /// Returns the first candidate that is ready for questions, and was not skipped.
@@ -191,7 +168,7 @@ impl Route {
     /// Returns the error for a call without a target, unless a candidate is worth waiting for.
     pub(super) fn error(&self, call: CallId, own: Pid, peers: &Peers) -> Option<NoAnswer> {
         let mut first_error = None;
-        for &pid in &*self.candidates {
+        for &pid in &self.candidates {
             let Some(peer) = peers.get(&pid) else { continue };
             let error = self.skipped(pid, peer).and_then(|skipped| skipped.error.clone());
             first_error.get_or_insert(error.or_else(|| peer.error_for(pid, call))?);

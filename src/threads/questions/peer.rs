@@ -1,10 +1,10 @@
 //! What the table of calls knows about one peer: which process reads questions, and the questions
 //! that are open.
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::collections::BTreeMap;
 
 use crossbeam_channel::Sender;
+use rustc_hash::FxHashMap;
 
 use super::id::{CallId, Priority, SetId};
 use crate::diagnosis::Condition;
@@ -93,7 +93,8 @@ impl Peer {
 /// The questions to one peer that have entered their outbox, and are still open.
 #[derive(Default)]
 pub(super) struct InFlight {
-    by_number: HashMap<u32, CallId, BuildHasherDefault<NumberHasher>>,
+    /// This server chooses the numbers itself, so a cheap hash is safe.
+    by_number: FxHashMap<u32, CallId>,
     /// How many of them belong to sets.
     of_sets: usize,
     /// `None` until the first question.
@@ -115,24 +116,6 @@ impl Capacity {
         // A question stays in the outbox even if its call has ended.
         let is_full = in_flight.outbox.as_ref().is_some_and(|outbox| outbox.len() >= self.outbox);
         !is_full && (!call.has_set || in_flight.of_sets < self.max_in_flight)
-    }
-}
-
-/// This server chooses the numbers of its questions itself, so a cheap hash is safe.
-#[derive(Default)]
-struct NumberHasher(u64);
-
-impl Hasher for NumberHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = bytes.iter().fold(self.0, |hash, byte| hash << 8 | u64::from(*byte));
-    }
-
-    fn write_u32(&mut self, number: u32) {
-        self.0 = number.into();
-    }
-
-    fn finish(&self) -> u64 {
-        self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32)
     }
 }
 
