@@ -1,9 +1,9 @@
 //! Tells the operator what a long stop still has to do.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::service::log::Log;
+use crate::sync::Mutex;
 use crate::{Envelope, Monitor, Sender};
 
 /// A stop that is shorter than this logs no backlog.
@@ -33,13 +33,13 @@ impl BacklogLog {
     pub(super) fn begin(&self, usual_time: Option<Duration>) {
         let now = Instant::now();
         let due = Due { line: Some(now + FIRST_LINE), warning: usual_time.map(|time| now + time) };
-        *self.due.lock().unwrap_or_else(PoisonError::into_inner) = due;
+        *self.due.lock() = due;
     }
 
     /// Logs the lines that are due, given the number of messages in the inbox.
     pub(super) fn poll(&self, unread: usize) {
         let now = Instant::now();
-        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.due.lock();
         if due.line.is_some_and(|at| now >= at) {
             due.line = Some(now + LINE_INTERVAL);
             self.log.stopping(&format!("stopping; {}", self.describe(unread)));

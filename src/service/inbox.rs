@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::TryRecvError;
 
+use crate::sync::Mutex;
 use crate::{Asker, Envelope, Loss, Receiver, wait};
 
 pub(super) struct Inbox {
@@ -18,7 +18,7 @@ pub(super) struct Inbox {
     /// How many one-way messages a handler has failed on.
     failed: AtomicUsize,
     /// The ordinary messages that were [abandoned](Self::abandon).
-    unread: Mutex<Vec<Envelope>>,
+    pub(super) unread: Mutex<Vec<Envelope>>,
 }
 
 impl Inbox {
@@ -35,7 +35,7 @@ impl Inbox {
 
     /// Waits for the next envelope. Returns `None` at the end of the inbox.
     pub(super) fn next(&self) -> Option<Envelope> {
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         kept.pop_front().or_else(|| wait::recv(&self.channel).ok())
     }
 
@@ -43,13 +43,13 @@ impl Inbox {
     #[inline]
     pub(super) fn try_next(&self) -> Result<Envelope, TryRecvError> {
         // A sweep reads the channel to its end, so nothing there can overtake a kept message.
-        let _no_sweep = self.kept();
+        let _no_sweep = self.kept.lock();
         self.channel.try_recv()
     }
 
     /// Returns how many envelopes wait. Like [`sweep`](Self::sweep), call this only after the drain.
     pub(super) fn len(&self) -> usize {
-        self.kept().len() + self.channel.len()
+        self.kept.lock().len() + self.channel.len()
     }
 
     pub(super) fn note_failure(&self) {
@@ -78,7 +78,7 @@ impl Inbox {
     /// Call this only after the drain. Until then, a handler can hold the lock for as long as the
     /// inbox stays empty.
     pub(super) fn sweep(&self) {
-        let mut kept = self.kept();
+        let mut kept = self.kept.lock();
         while let Ok(envelope) = wait::recv(&self.channel) {
             if envelope.is_question() {
                 self.decline(&envelope);
@@ -91,27 +91,17 @@ impl Inbox {
     /// Works like [`sweep`](Self::sweep), but leaves no message for the handlers.
     pub(super) fn abandon(&self) {
         self.sweep();
-        self.unread().extend(self.kept().drain(..).filter(Envelope::is_ordinary));
-    }
-
-    /// Returns the ordinary messages that were abandoned.
-    pub(super) fn unread(&self) -> MutexGuard<'_, Vec<Envelope>> {
-        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unread.lock().extend(self.kept.lock().drain(..).filter(Envelope::is_ordinary));
     }
 
     /// Returns the loss of the messages that were abandoned, if any.
     pub(super) fn loss(&self) -> Option<Loss> {
-        let count = self.unread().len() as u64;
+        let count = self.unread.lock().len() as u64;
         (count > 0).then_some(Loss::Unread { count })
     }
 
     pub(super) fn decline(&self, question: &Envelope) {
         // If this fails, so does the call, which tells the caller.
         let _ = self.asker.decline(question);
-    }
-
-    #[inline]
-    fn kept(&self) -> MutexGuard<'_, VecDeque<Envelope>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,10 +1,10 @@
 //! A flag that is set once, and for which threads can wait.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
 
+use crate::sync::Mutex;
 use crate::wait;
 
 /// Opens once, for any number of threads. It is a channel that only ever disconnects, so that
@@ -23,7 +23,7 @@ impl Default for Latch {
 
 impl Latch {
     pub(super) fn open(&self) {
-        *self.sender.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.sender.lock() = None;
     }
 
     pub(super) fn is_open(&self) -> bool {

@@ -1,10 +1,10 @@
 //! The log of a service: the `tracing` subscriber if there is one, and otherwise stderr.
 
 use std::fmt::Display;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::Pid;
+use crate::sync::Mutex;
 use crate::text::Escaped;
 use crate::trace::{self, log, warn_loudly};
 
@@ -83,7 +83,7 @@ impl Throttle {
     }
 
     fn admit_at(&self, now: Instant, line: impl Display) -> Option<String> {
-        let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut period = self.0.lock();
         let mut left_out = 0;
         if period.began.is_none_or(|began| now.duration_since(began) >= PERIOD) {
             left_out = period.lines.saturating_sub(LINES_PER_PERIOD);

@@ -4,7 +4,6 @@ use std::any::Any;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, PoisonError};
 
 use crate::service::backlog::BacklogLog;
 use crate::service::error::{Failure, ServiceError};
@@ -13,6 +12,7 @@ use crate::service::latch::Latch;
 use crate::service::log::{Log, Throttle};
 use crate::service::stop::Stop;
 use crate::service::tasks::{Task, Tasks};
+use crate::sync::Mutex;
 use crate::text::with_causes;
 use crate::{Asker, BoxError, Flusher, Loss, Mailbox, Monitor, Server};
 
@@ -86,7 +86,7 @@ impl Shared {
     /// Stops the service, and makes `run` fail.
     pub(super) fn fail(&self, failure: Failure) {
         let line = self.failure_lines.admit(format_args!("fails, because {}", failure.text));
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         match failures.first {
             None => failures.first = Some(failure),
             Some(_) => failures.further += 1,
@@ -103,7 +103,7 @@ impl Shared {
         self.inbox.abandon();
         let ending = self.server.shutdown_noting_delay(|| self.backlog_log.poll(0));
 
-        let failures = self.failures.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let failures = mem::take(&mut *self.failures.lock());
         let mut parts = Vec::new();
         let mut cause = None;
         if let Some(first) = failures.first {
@@ -133,7 +133,7 @@ impl Shared {
         }
         report.losses.extend(inbox_loss);
         self.stop.has_failed.store(true, Ordering::SeqCst);
-        let unread = mem::take(&mut *self.inbox.unread());
+        let unread = mem::take(&mut *self.inbox.unread.lock());
         Err(ServiceError { cause, report: Some(report), unread, text: parts.join("; ") })
     }
 }

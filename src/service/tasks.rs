@@ -4,8 +4,10 @@
 use std::fmt;
 use std::mem::DropGuard;
 use std::panic::Location;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use crate::sync::Mutex;
 
 /// A part of the application's code, and the call that has passed it to the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,7 +78,7 @@ impl Tasks {
     }
 
     pub(super) fn running(&self) -> MutexGuard<'_, Running> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     /// Waits for at most `timeout` until a condition is met, and returns whether it is.

@@ -1,10 +1,11 @@
 //! The answering side of a call: whether the asker of a received question still waits.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
+use crate::sync::Mutex;
 use crate::threads::clock::TimeSource;
 use crate::threads::counters::Counters;
 use crate::threads::questions::deadline::QuestionId;
@@ -52,23 +53,23 @@ impl Answering {
     }
 
     pub(crate) fn add(&self, peer: Pid) {
-        self.askers().entry(peer).or_default();
+        self.askers.lock().entry(peer).or_default();
     }
 
     pub(crate) fn remove(&self, peer: Pid) {
-        self.askers().remove(&peer);
+        self.askers.lock().remove(&peer);
     }
 
     /// Records the process of a peer that has come up, and the largest message that it accepts.
     pub(crate) fn note_up(&self, peer: Pid, incarnation: Incarnation, max_message: u32) {
-        if let Some(process) = self.askers().get_mut(&peer) {
+        if let Some(process) = self.askers.lock().get_mut(&peer) {
             *process = Some(Process { incarnation, max_message, has_ended: false });
         }
     }
 
     /// Records that the process which came up last has stopped or finished.
     pub(crate) fn note_ended(&self, peer: Pid) {
-        if let Some(Some(process)) = self.askers().get_mut(&peer) {
+        if let Some(Some(process)) = self.askers.lock().get_mut(&peer) {
             process.has_ended = true;
         }
     }
@@ -81,7 +82,7 @@ impl Answering {
         if deadline.has_passed(asker_time) {
             self.counters.update(|stats| stats.expired_questions += 1);
             #[cfg(test)]
-            self.expired.lock().unwrap().push(question.clone());
+            self.expired.lock().push(question.clone());
             return false;
         }
         // Read the clock anew. If this thread was paused since its turn began, the time of the turn
@@ -101,7 +102,7 @@ impl Answering {
     /// Returns the size of the largest reply that can reach the sender of an envelope, in bytes.
     /// Returns `None` if no reply [is awaited](Self::is_awaited).
     pub(crate) fn reply_limit(&self, envelope: &Envelope) -> Option<u32> {
-        let process = self.askers().get(&envelope.from).copied()?;
+        let process = self.askers.lock().get(&envelope.from).copied()?;
         let is_gone =
             process.is_some_and(|it| it.has_ended || it.incarnation != envelope.incarnation);
         if envelope.is_question() && (is_gone || has_expired(envelope, self.clock.now())) {
@@ -118,7 +119,7 @@ impl Answering {
         }
         self.count_expired_answer();
         #[cfg(test)]
-        self.expired.lock().unwrap().push(answer.clone());
+        self.expired.lock().push(answer.clone());
         false
     }
 
@@ -129,11 +130,7 @@ impl Answering {
     /// Returns the questions and answers that were dropped since the last call.
     #[cfg(test)]
     pub(crate) fn take_expired(&self) -> Vec<Envelope> {
-        std::mem::take(&mut self.expired.lock().unwrap())
-    }
-
-    fn askers(&self) -> MutexGuard<'_, BTreeMap<Pid, Option<Process>>> {
-        self.askers.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.expired.lock())
     }
 }
 

@@ -1,11 +1,11 @@
 //! The outbox in which answers to one peer wait.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 
 use crossbeam_channel::{Sender, TrySendError};
 
 use crate::message::{Envelope, detach};
+use crate::sync::Mutex;
 
 /// The outbox accepts any number of answers while they total fewer bytes than this.
 const MIN_BYTES: usize = 64 << 20;
@@ -58,7 +58,7 @@ impl AnswerOutbox {
         mut answer: Envelope,
         response: Response,
     ) -> Result<(), TrySendError<Envelope>> {
-        let mut queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queued = self.queued.lock();
         queued.keep_newest(self.channel.len());
         let has_many = queued.entries.len() >= self.min_answers;
         let is_full = has_many && queued.bytes >= MIN_BYTES;

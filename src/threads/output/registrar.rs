@@ -1,10 +1,11 @@
 //! Passes the outboxes that the application opens to the output thread.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use super::outbox::OutboxReceiver;
+use crate::sync::Mutex;
 
 /// The sending end of the channel of new outboxes, which the output thread can close.
 ///
@@ -22,7 +23,7 @@ impl Registrar {
     /// Passes on the receiving end of an outbox. If the server is ending, drops that end instead,
     /// which disconnects the outbox.
     pub(crate) fn register(&self, outbox: OutboxReceiver) {
-        if let Some(sender) = &*self.sender() {
+        if let Some(sender) = &*self.0.lock() {
             // This fails only if the output thread has died, and then also drops the end.
             let _ = sender.send(outbox);
         }
@@ -30,10 +31,6 @@ impl Registrar {
 
     /// Refuses all further outboxes. Those that were registered stay in the channel.
     pub(super) fn close(&self) {
-        *self.sender() = None;
-    }
-
-    fn sender(&self) -> MutexGuard<'_, Option<Sender<OutboxReceiver>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock() = None;
     }
 }

@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
+use crate::sync::Mutex;
 use crate::time::Time;
 use crate::transport::memory::network::Network;
 use crate::wait;
@@ -44,7 +45,7 @@ impl Driver {
     /// Calls `change` with the locked network and the current time, and then delivers the frames
     /// and fires the timeouts whose time has come.
     pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Network, Time) -> T) -> T {
-        let mut network = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut network = self.network.lock();
         let before = network.poll_timeout();
         let now = Time::after_start(self.start.elapsed());
         let result = change(&mut network, now);
@@ -67,7 +68,7 @@ impl fmt::Debug for Driver {
 fn run_timer(network: &Mutex<Network>, start: Instant, wake_ups: &Receiver<()>) {
     let mut timeout = Duration::MAX;
     while wait::recv_timeout(wake_ups, timeout) != Err(RecvTimeoutError::Disconnected) {
-        let mut network = network.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut network = network.lock();
         let now = Time::after_start(start.elapsed());
         while network.deliver(now).is_some() {}
         timeout = network.poll_timeout().map_or(Duration::MAX, |at| at.duration_since(now));

@@ -7,13 +7,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::Sender;
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use socket2::Socket;
+
+use crate::sync::Mutex;
 
 /// Returns the token that identifies a socket in mio's events. The token is the socket's descriptor
 /// number, so it is unique among open sockets. If the number is reused, a late event for the closed
@@ -40,15 +42,11 @@ impl Watcher {
     /// If `token` belongs to an outgoing socket, records that the socket has an event, and wakes
     /// the output thread.
     pub(super) fn handle_event(&self, token: Token) {
-        if let Some(has_event) = self.flags().get(&token) {
+        if let Some(has_event) = self.flags.lock().get(&token) {
             has_event.store(true, Ordering::SeqCst);
             // If the channel is full, a wake-up is already pending, so no second one is needed.
             let _ = self.notify.try_send(());
         }
-    }
-
-    fn flags(&self) -> MutexGuard<'_, BTreeMap<Token, Arc<AtomicBool>>> {
-        self.flags.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -70,7 +68,7 @@ impl Watched {
         let has_event = Arc::default();
         // Share `has_event` before registering the socket. Otherwise the input thread could get an
         // event for the socket, have nowhere to record it, and discard it.
-        watcher.flags().insert(token, Arc::clone(&has_event));
+        watcher.flags.lock().insert(token, Arc::clone(&has_event));
         let watched = Self { socket, watcher, has_event, interest: Interest::READABLE };
         watched.watcher.registry.register(&mut SourceFd(&descriptor), token, watched.interest)?;
         Ok(watched)
@@ -111,6 +109,6 @@ impl Drop for Watched {
     /// Stops the watcher from recording events for the socket. There is no need to deregister the
     /// socket from mio, because closing the socket does that.
     fn drop(&mut self) {
-        self.watcher.flags().remove(&token(&self.socket));
+        self.watcher.flags.lock().remove(&token(&self.socket));
     }
 }

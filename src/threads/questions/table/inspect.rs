@@ -43,7 +43,7 @@ pub(crate) struct OpenCall {
 impl Questions {
     /// Works like [`lock`](Self::lock), but schedules no calls.
     pub(crate) fn inspect(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap()
+        self.table.lock()
     }
 }
 

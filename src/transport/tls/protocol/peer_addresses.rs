@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
+use crate::sync::Mutex;
 
 /// The known IP addresses of all peers. A handshake from one of these addresses gets priority over
 /// other handshakes. An address is never used for authentication.
@@ -28,20 +29,20 @@ struct Addresses {
 
 impl PeerAddresses {
     pub(crate) fn set_url(&self, peer: Pid, url: &Endpoint) {
-        self.lock().entry(peer).or_default().url = Some(url.clone());
+        self.0.lock().entry(peer).or_default().url = Some(url.clone());
     }
 
     pub(crate) fn set_resolved(&self, peer: Pid, addresses: Vec<IpAddr>) {
-        self.lock().entry(peer).or_default().resolved = addresses;
+        self.0.lock().entry(peer).or_default().resolved = addresses;
     }
 
     pub(super) fn set_authenticated(&self, peer: Pid, address: Option<IpAddr>) {
-        self.lock().entry(peer).or_default().authenticated = address;
+        self.0.lock().entry(peer).or_default().authenticated = address;
     }
 
     /// Returns whether `address` is a known address of a peer that `keys` lists.
     pub(crate) fn contains(&self, address: IpAddr, keys: &Keyring) -> bool {
-        self.lock().iter().any(|(peer, known)| {
+        self.0.lock().iter().any(|(peer, known)| {
             let has_address =
                 known.resolved.contains(&address) || known.authenticated == Some(address);
             has_address && keys.peers.contains_key(peer)
@@ -50,12 +51,8 @@ impl PeerAddresses {
 
     /// Returns the url of each peer that `keys` lists.
     pub(super) fn urls(&self, keys: &Keyring) -> Vec<(Pid, Endpoint)> {
-        let known = self.lock();
+        let known = self.0.lock();
         let with_url = |peer: &Pid| Some((*peer, known.get(peer)?.url.clone()?));
         keys.peers.keys().filter_map(with_url).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Pid, Addresses>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
