@@ -5,7 +5,7 @@ use thiserror::Error;
 use crate::diagnosis::{Diagnosis, because};
 use crate::event::ReturnReason;
 use crate::id::Pid;
-use crate::text::Escaped;
+use crate::text::escaped;
 
 /// Why a question got no answer. [`may_have_run`](Self::may_have_run) says whether a retry is safe.
 #[derive(Clone, Error, PartialEq, Eq, Hash)]
@@ -30,7 +30,7 @@ pub enum NoAnswer {
     #[error("there is nobody to ask, because the list has no peer of this server")]
     NobodyToAsk,
     /// The peer has [refused](crate::Asker::refuse) the question. It may have acted on it first.
-    #[error("peer {pid} has refused the question: {}", Escaped::text(reason))]
+    #[error("peer {pid} has refused the question: {}", escaped(reason))]
     #[non_exhaustive]
     Refused {
         /// The pid that was asked.

@@ -6,35 +6,20 @@ use std::fmt::{self, Display, Formatter, Write};
 use std::iter;
 
 /// Displays a value on one line, so that text from the network cannot forge a line in a log,
-/// control a terminal, or reorder the text around it.
-pub struct Escaped<'a> {
-    value: &'a dyn Display,
-    escape: Escape,
+/// control a terminal, or reorder the text around it. Uses escapes such as `\n` and `\u{2028}`.
+pub fn escaped(value: impl Display) -> impl Display {
+    let escape: Escape = |character, output| character.escape_default().fmt(output);
+    fmt::from_fn(move |output| write!(Escaper { output, escape }, "{value}"))
+}
+
+/// Works like [`escaped`], but for compact JSON, with escapes such as `\u2028`. Its meaning stays the
+/// same, because these characters can occur only within its strings. Four digits suffice for each.
+pub fn escaped_json(value: impl Display) -> impl Display {
+    let escape: Escape = |character, output| write!(output, "\\u{:04x}", u32::from(character));
+    fmt::from_fn(move |output| write!(Escaper { output, escape }, "{value}"))
 }
 
 type Escape = fn(char, &mut Formatter<'_>) -> fmt::Result;
-
-impl<'a> Escaped<'a> {
-    /// Uses escapes such as `\n` and `\u{2028}`.
-    pub fn text(value: &'a dyn Display) -> Self {
-        Self { value, escape: |character, output| character.escape_default().fmt(output) }
-    }
-
-    /// Uses escapes such as `\u2028`, for compact JSON. Its meaning stays the same, because these
-    /// characters can occur only within its strings. Four digits suffice for each.
-    pub fn json(value: &'a dyn Display) -> Self {
-        Self {
-            value,
-            escape: |character, output| write!(output, "\\u{:04x}", u32::from(character)),
-        }
-    }
-}
-
-impl Display for Escaped<'_> {
-    fn fmt(&self, output: &mut Formatter<'_>) -> fmt::Result {
-        write!(Escaper { output, escape: self.escape }, "{}", self.value)
-    }
-}
 
 /// Escapes while it writes, so that a large message is not copied.
 struct Escaper<'a, 'b> {
@@ -87,15 +72,15 @@ mod tests {
 
     #[test]
     fn control_characters_and_separators_are_escaped() {
-        let escaped = Escaped::text(&"two\nlines\r \x1b[2J \u{2029}\u{2066}").to_string();
+        let escaped = escaped("two\nlines\r \x1b[2J \u{2029}\u{2066}").to_string();
         assert_eq!(escaped, r"two\nlines\r \u{1b}[2J \u{2029}\u{2066}");
-        assert_eq!(Escaped::json(&"[\"\u{7f}\u{61c}\"]").to_string(), r#"["\u007f\u061c"]"#);
+        assert_eq!(escaped_json("[\"\u{7f}\u{61c}\"]").to_string(), r#"["\u007f\u061c"]"#);
     }
 
     #[test]
     fn the_text_of_any_language_stays_as_it_is() {
         let text = "ein schöner Tag, שלום, می\u{200c}خواهم, 日本語, 👩\u{200d}💻";
-        assert_eq!(Escaped::text(&text).to_string(), text);
-        assert_eq!(Escaped::json(&text).to_string(), text);
+        assert_eq!(escaped(text).to_string(), text);
+        assert_eq!(escaped_json(text).to_string(), text);
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Pid;
-use crate::text::Escaped;
+use crate::text::escaped;
 
 /// The error that the closure of a [`Job`](crate::Job) returns. The operator `?` converts most
 /// errors into it.
@@ -109,7 +109,7 @@ impl Display for Failure {
     /// Writes the message in one piece. Standard error has no buffer, and the servers of a job fail
     /// at the same moment, so separate writes would interleave on a shared terminal.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let message = format!("server {} {}", self.server, Escaped::text(&self.reason));
+        let message = format!("server {} {}", self.server, escaped(&self.reason));
         f.write_str(&message)
     }
 }

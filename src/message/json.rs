@@ -9,13 +9,13 @@ use std::fmt::Display;
 use serde::de::{self, DeserializeOwned};
 use serde::ser::{self, Serialize, Serializer};
 
-use crate::text::Escaped;
+use crate::text::escaped;
 
 /// Escapes the text of an error, because serde quotes an unknown variant or field as it has arrived.
 pub(super) fn from_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(json).map_err(|error| {
         // `custom` takes the line and the column from the text.
-        if error.is_data() { de::Error::custom(Escaped::text(&error)) } else { error }
+        if error.is_data() { de::Error::custom(escaped(&error)) } else { error }
     })
 }
 

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::error::Error;
 use std::fmt;
 
-use crate::text::{Escaped, describe_panic, with_causes};
+use crate::text::{describe_panic, escaped, with_causes};
 use crate::{BoxError, Envelope, FinalReport};
 
 /// Why a [`Service`](crate::Service) has failed.
@@ -48,12 +48,12 @@ pub(super) struct Failure {
 
 impl Failure {
     pub(super) fn error(who: impl fmt::Display, error: BoxError) -> Self {
-        let text = format!("{who} failed: {}", Escaped::text(&with_causes(&*error)));
+        let text = format!("{who} failed: {}", escaped(with_causes(&*error)));
         Self { text, cause: Some(error) }
     }
 
     pub(super) fn panic(who: impl fmt::Display, payload: &(dyn Any + Send)) -> Self {
-        let text = format!("{who} {}", Escaped::text(&describe_panic(payload)));
+        let text = format!("{who} {}", escaped(describe_panic(payload)));
         Self { text, cause: None }
     }
 }

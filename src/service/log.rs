@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::Pid;
 use crate::sync::Mutex;
-use crate::text::Escaped;
+use crate::text::escaped;
 use crate::trace::{self, log, warn_loudly};
 
 /// How many lines a [`Throttle`] admits in each [`PERIOD`].
@@ -94,7 +94,7 @@ impl Throttle {
             return None;
         }
         // The first cut only saves the time for escaping a huge text.
-        let line = cut(Escaped::text(&cut(line)));
+        let line = cut(escaped(cut(line)));
         Some(if left_out > 0 {
             format!("{line} (after {left_out} such lines that were left out)")
         } else if period.lines == LINES_PER_PERIOD {

@@ -1,11 +1,13 @@
 //! Prints the messages and events of a server, as text or as JSON.
 
-use std::fmt::{self, Display, Formatter};
+use std::fmt::{self, Display};
 use std::str;
 use std::time::Instant;
 
 use anyhow::Result;
-use raft_cluster::{Diagnosis, Envelope, Escaped, Event, PeerChanges, Pid, Recipient, Stats};
+use raft_cluster::{
+    Diagnosis, Envelope, Event, PeerChanges, Pid, Recipient, Stats, escaped, escaped_json,
+};
 use serde::Serialize;
 use serde_json::json;
 
@@ -101,7 +103,7 @@ impl Printer {
             self.print_json("message", &[field("from", from), to, msg_id, msg]);
             return;
         }
-        let text = EscapedBytes(&envelope.msg);
+        let text = escaped_bytes(&envelope.msg);
         match envelope.to {
             Recipient::Broadcast => self.stdout.print(format_args!("peer {from} to all: {text}")),
             Recipient::Peer(to) => self.stdout.print(format_args!("peer {from} to {to}: {text}")),
@@ -117,12 +119,12 @@ impl Printer {
         if self.json {
             self.print_json(event, fields);
         } else {
-            self.stdout.print(Escaped::text(&text));
+            self.stdout.print(escaped(text));
         }
     }
 
     fn print_json(&mut self, event: &str, fields: &[Field]) {
-        let fields = Fields(fields);
+        let fields = members(fields);
         let pid = self.pid;
         let at = self.started.elapsed().as_micros() as f64 / 1e6;
         self.stdout.print(format_args!(r#"{{"event":"{event}","pid":{pid},{fields}"at":{at:?}}}"#));
@@ -173,7 +175,7 @@ fn envelope_fields(envelope: &Envelope) -> [Field<'_>; 3] {
     // A JSON string must be valid UTF-8, so any other message is printed as an array of bytes.
     let msg: Field = match str::from_utf8(&envelope.msg) {
         Ok(text) => field("msg", text),
-        Err(_) => ("bytes", Box::new(ByteArray(&envelope.msg))),
+        Err(_) => ("bytes", Box::new(byte_array(&envelope.msg))),
     };
     [field("to", to), field("msg_id", envelope.msg_id), msg]
 }
@@ -183,40 +185,34 @@ fn field(name: &'static str, value: impl Serialize) -> Field<'static> {
 }
 
 /// Displays the fields of an object, each followed by a comma.
-struct Fields<'a>(&'a [Field<'a>]);
-
-impl Display for Fields<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        for (name, value) in self.0 {
-            write!(f, r#""{name}":{},"#, Escaped::json(value))?;
+fn members(fields: &[Field<'_>]) -> impl Display {
+    fmt::from_fn(move |f| {
+        for (name, value) in fields {
+            write!(f, r#""{name}":{},"#, escaped_json(value))?;
         }
         Ok(())
-    }
+    })
 }
 
 /// Displays a message on one line. Bytes that are not UTF-8 become escapes such as `\xff`.
-struct EscapedBytes<'a>(&'a [u8]);
-
-impl Display for EscapedBytes<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        for chunk in self.0.utf8_chunks() {
-            write!(f, "{}{}", Escaped::text(&chunk.valid()), chunk.invalid().escape_ascii())?;
+fn escaped_bytes(bytes: &[u8]) -> impl Display {
+    fmt::from_fn(move |f| {
+        for chunk in bytes.utf8_chunks() {
+            write!(f, "{}{}", escaped(chunk.valid()), chunk.invalid().escape_ascii())?;
         }
         Ok(())
-    }
+    })
 }
 
 /// Displays bytes as a JSON array. As a [`serde_json::Value`], each would take 32 bytes of memory.
-struct ByteArray<'a>(&'a [u8]);
-
-impl Display for ByteArray<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+fn byte_array(bytes: &[u8]) -> impl Display {
+    fmt::from_fn(move |f| {
         f.write_str("[")?;
         let mut separator = "";
-        for byte in self.0 {
+        for byte in bytes {
             write!(f, "{separator}{byte}")?;
             separator = ",";
         }
         f.write_str("]")
-    }
+    })
 }
