@@ -1,8 +1,9 @@
 //! Why a service fails.
 
 use std::any::Any;
-use std::error::Error;
 use std::fmt;
+
+use thiserror::Error;
 
 use crate::text::{describe_panic, escaped, with_causes};
 use crate::{BoxError, Envelope, FinalReport};
@@ -11,6 +12,8 @@ use crate::{BoxError, Envelope, FinalReport};
 ///
 /// The message names the first failure by file and line, and says what the stop has lost, as in
 /// "the thread at src/main.rs:20 failed: disk full; peer 2 has not acknowledged 3 messages".
+#[derive(Error)]
+#[error("{text}")]
 #[non_exhaustive]
 pub struct ServiceError {
     /// The [`StartError`](crate::StartError), or the first error of your code, so that you can downcast it.
@@ -30,14 +33,6 @@ impl ServiceError {
         Self { text: with_causes(&*error), cause: Some(error), report: None, unread: Vec::new() }
     }
 }
-
-impl fmt::Display for ServiceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl Error for ServiceError {}
 
 /// Something that stops a service.
 pub(super) struct Failure {
