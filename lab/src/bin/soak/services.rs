@@ -3,10 +3,12 @@
 //! Each round has a new cluster, with TLS if the round's seed is odd, and takes these steps:
 //!
 //! 1. A rolling restart, which must fail no call and no stop.
-//! 2. Random [`faults`], which overlap.
-//! 3. The recovery: calls must soon succeed again at the offered rate.
-//! 4. All services stop, and the [`ledger`] of the round is audited.
+//! 2. A restart with a backlog that outlasts the stop's timeout, which must lose nothing.
+//! 3. Random [`faults`], which overlap.
+//! 4. The recovery: calls must soon succeed again at the offered rate.
+//! 5. All services stop, and the [`ledger`] of the round is audited.
 
+mod bursts;
 mod cluster;
 mod faults;
 mod ledger;
@@ -14,22 +16,27 @@ pub mod program;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
+use std::{array, thread};
 
 use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
 use lab::console::log;
 
-use cluster::Cluster;
+use bursts::Burst;
+use cluster::{Cluster, pid_of};
 use faults::{Fault, Repair};
+use ledger::{Ledger, STOP_TIMEOUT};
+use program::Request;
 
 const SERVERS: usize = 4;
 
-/// How long the last calls and messages of a rolling restart may stay under way.
+/// How long the last calls and messages of a restart may stay under way.
 const MAX_SETTLING: Duration = Duration::from_secs(10);
 
 const TIME_OF_FAULTS: Duration = Duration::from_secs(20);
 
 /// Enough for a stop that began with the last fault and takes its whole time, and for a restart.
+/// It counts from the last slow message, if the faults have left a backlog.
 const MAX_RECOVERY: Duration = Duration::from_secs(20);
 
 /// Runs rounds with consecutive seeds.
@@ -50,11 +57,16 @@ pub fn soak(end: Instant, first_seed: u64) -> Result<()> {
 
 fn run_round(cluster: &mut Cluster, random: &mut Rng) -> Result<String> {
     restart_each(cluster, random)?;
+    let long_stop = restart_with_backlog(cluster, random)?;
     let fault_count = inject_faults(cluster, random)?;
     let recovery = recover(cluster)?;
     cluster.finish()?;
     let summary = cluster.ledger().audit()?;
-    Ok(format!("{fault_count} faults, recovered in {} s; {summary}", recovery.as_secs()))
+    Ok(format!(
+        "a stop of {} s, {fault_count} faults, recovered in {} s; {summary}",
+        long_stop.as_secs(),
+        recovery.as_secs(),
+    ))
 }
 
 fn restart_each(cluster: &mut Cluster, random: &mut Rng) -> Result<()> {
@@ -65,12 +77,49 @@ fn restart_each(cluster: &mut Cluster, random: &mut Rng) -> Result<()> {
         cluster.await_exit(at)?;
         cluster.await_ready()?;
     }
+    settle(cluster, Ledger::audit_rolling_restart).context("the rolling restart has failed")
+}
+
+/// Stops a service that has a backlog, while the sender's window for it is full. Returns how long
+/// the stop took.
+fn restart_with_backlog(cluster: &mut Cluster, random: &mut Rng) -> Result<Duration> {
+    let mut servers: [usize; SERVERS] = array::from_fn(|at| at);
+    random.shuffle(&mut servers);
+    let [sender, stopping, reader, _] = servers;
+    let (results, last_bursts) = match random.u8(..3) {
+        0 => ("no results", vec![]),
+        // Each delivery renews the timeout.
+        1 => ("results for a slow reader", vec![Burst::SLOW_FLOOD]),
+        // The service closes its inbox, and the sender must still wait for its exit.
+        _ => ("results for a reader that pauses", vec![Burst::PAUSE, Burst::FLOOD]),
+    };
+    cluster.note(&format!("server {} gets a backlog, and has {results}", pid_of(stopping)))?;
+    cluster.request(stopping, &Request::SendLast(pid_of(reader), last_bursts));
+    cluster.request(sender, &Request::Send(pid_of(stopping), vec![Burst::BACKLOG]));
+    cluster.await_slow_message()?;
+    cluster.run_for(Duration::from_secs(1))?;
+
+    let began = Instant::now();
+    faults::request_stop(cluster, stopping, random)?;
+    // The flood must meet a draining inbox. `run_for` would replace a process that ends too early.
+    thread::sleep(Duration::from_secs(1));
+    cluster.request(sender, &Request::Send(pid_of(stopping), vec![Burst::FLOOD]));
+    cluster.await_exit(stopping)?;
+    let duration = began.elapsed();
+
+    settle(cluster, Ledger::audit_lossless).context("the restart with a backlog has failed")?;
+    ensure!(duration > STOP_TIMEOUT, "the backlog has lasted for only {duration:?}");
+    Ok(duration)
+}
+
+/// Waits until all that has begun by now passes an audit.
+fn settle(cluster: &mut Cluster, audit: fn(&Ledger, Instant) -> Result<()>) -> Result<()> {
     let end = Instant::now();
     loop {
         cluster.run_for(Duration::from_millis(200))?;
-        let verdict = cluster.ledger().audit_rolling_restart(end);
+        let verdict = audit(&cluster.ledger(), end);
         if verdict.is_ok() || end.elapsed() > MAX_SETTLING {
-            return verdict.context("the rolling restart has failed");
+            return verdict;
         }
     }
 }
@@ -114,6 +163,7 @@ fn recover(cluster: &mut Cluster) -> Result<Duration> {
         let Some(shortfall) = cluster.ledger().shortfall(&(since..Instant::now())) else {
             return Ok(delay);
         };
-        ensure!(began.elapsed() < MAX_RECOVERY, "{delay:.0?} after the faults, {shortfall}");
+        let busy_until = cluster.ledger().last_slow_message().map_or(began, |at| at.max(began));
+        ensure!(busy_until.elapsed() < MAX_RECOVERY, "{delay:.0?} after the faults, {shortfall}");
     }
 }

@@ -170,6 +170,12 @@ impl Cluster {
         try_poll("the services to connect", is_ready, |is| *is).map(drop)
     }
 
+    /// Waits until a handler has begun the first slow message of the round.
+    pub fn await_slow_message(&self) -> Result<()> {
+        let last = || Ok(self.ledger().last_slow_message());
+        try_poll("a slow message", last, Option::is_some).map(drop)
+    }
+
     /// Ends the load, and then all services.
     pub fn finish(&mut self) -> Result<()> {
         // A service that loses messages to one that has stopped would fail, which excuses losses.

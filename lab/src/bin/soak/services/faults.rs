@@ -10,6 +10,7 @@ use lab::network::Impairment;
 use nix::sys::signal::Signal;
 
 use super::SERVERS;
+use super::bursts::Burst;
 use super::cluster::{Cluster, Target, pid_of};
 use super::program::{Kind, Order, Request};
 
@@ -20,6 +21,10 @@ pub enum Fault {
     Kill,
     /// A handler panics, or returns an error for a message.
     FailHandler,
+    /// Slow messages fill the inbox, and the service is then stopped.
+    Backlog,
+    /// The same, but a handler hangs in the middle of the backlog.
+    Hang,
     Stall,
     Overload,
     Reset,
@@ -30,10 +35,12 @@ pub enum Fault {
 }
 
 /// Each fault with its weight, and its duration in milliseconds. The peer timeout is 5,000.
-const SCHEDULE: [(Fault, usize, Range<u64>); 9] = [
+const SCHEDULE: [(Fault, usize, Range<u64>); 11] = [
     (Fault::Stop, 8, 0..1),
     (Fault::Kill, 1, 0..1),
     (Fault::FailHandler, 2, 0..1),
+    (Fault::Backlog, 1, 100..3_000),
+    (Fault::Hang, 1, 100..1_500),
     (Fault::Stall, 4, 100..7_000),
     (Fault::Overload, 4, 1_000..8_000),
     (Fault::Reset, 12, 0..1),
@@ -47,6 +54,7 @@ pub enum Repair {
     None,
     Heal(Impairment),
     Resume(usize),
+    Stop(usize),
     Request(usize, Request),
 }
 
@@ -70,6 +78,16 @@ impl Fault {
                 };
                 cluster.request(at, &Request::Provoke { peer, order, as_question });
                 Ok(Repair::None)
+            }
+            Self::Backlog => {
+                cluster.request(other, &Request::Send(pid_of(at), vec![Burst::BACKLOG]));
+                Ok(Repair::Stop(at))
+            }
+            Self::Hang => {
+                let hang = Burst::of(1, Order::HangInStop);
+                let bursts = vec![Burst::SHORT_BACKLOG, hang, Burst::SHORT_BACKLOG];
+                cluster.request(other, &Request::Send(pid_of(at), bursts));
+                Ok(Repair::Stop(at))
             }
             Self::Stall => {
                 cluster.signal(at, Signal::SIGSTOP, Target::Group).map(|()| Repair::Resume(at))
@@ -97,6 +115,7 @@ impl Repair {
             Self::None => {}
             Self::Heal(impairment) => impairment.heal()?,
             Self::Resume(at) => cluster.signal(at, Signal::SIGCONT, Target::Group)?,
+            Self::Stop(at) => cluster.signal(at, Signal::SIGTERM, Target::Process)?,
             Self::Request(at, request) => cluster.request(at, &request),
         }
         Ok(())

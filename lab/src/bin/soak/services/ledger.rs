@@ -16,8 +16,11 @@ use super::program::{CALL_INTERVAL, Kind};
 /// By how much a busy machine may delay a result or an exit.
 const SLACK: Duration = Duration::from_secs(2);
 
-/// The default timeout of a stop, and the time for the last frames.
-const MAX_STOP: Duration = Duration::from_millis(9_500);
+/// How long a stop may make no progress, by default.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long a process may outlive that timeout, for its last frames.
+const CLOSING_TIME: Duration = Duration::from_millis(1_500);
 
 /// A SIGINT that comes this long after the first signal ends the process at once.
 const ONE_REQUEST: Duration = Duration::from_secs(1);
@@ -50,12 +53,18 @@ pub enum Entry {
         to: Pid,
     },
     Received(Id),
-    /// A handler panics, or returns an error for a message.
+    /// The same for a message that takes long to handle.
+    ReceivedSlow(Id),
+    /// A handler panics, hangs, or returns an error for a message.
     Failed,
+    /// `serve` has returned, and a peer has acknowledged more since the last such entry.
+    Delivered,
     /// The process sends no more messages, and has flushed the earlier ones.
     Flushed,
     /// `Service::run` has returned.
     Returned,
+    /// Its error says that the stop has given up messages in the inbox.
+    LeftUnread,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -74,6 +83,7 @@ pub struct Ledger {
     processes: Vec<Life>,
     calls: BTreeMap<Id, Call>,
     messages: BTreeMap<Id, Message>,
+    last_slow_message: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -98,7 +108,11 @@ struct Life {
     has_started: bool,
     has_flushed: bool,
     has_returned: bool,
+    has_left_unread: bool,
     failed_at: Option<Instant>,
+    /// When a handler last took a message from the inbox.
+    received_at: Option<Instant>,
+    delivered_at: Option<Instant>,
     signals: Vec<(Instant, Signal)>,
     exit: Option<(Instant, ExitStatus)>,
 }
@@ -111,7 +125,10 @@ impl Ledger {
             has_started: false,
             has_flushed: false,
             has_returned: false,
+            has_left_unread: false,
             failed_at: None,
+            received_at: None,
+            delivered_at: None,
             signals: Vec::new(),
             exit: None,
         });
@@ -124,12 +141,21 @@ impl Ledger {
             Entry::Started => life.has_started = true,
             Entry::Flushed => life.has_flushed = true,
             Entry::Returned => life.has_returned = true,
+            Entry::LeftUnread => life.has_left_unread = true,
+            Entry::Delivered => life.delivered_at = Some(now),
             Entry::Failed => life.failed_at = life.failed_at.or(Some(now)),
             Entry::Called { id, kind } => self.call(id).start = Some((now, kind)),
             Entry::Ran(id) => self.call(id).runs.push(process),
             Entry::Ended { id, outcome } => self.call(id).ends.push((now, outcome)),
             Entry::Sent { id, to } => self.message(id).sent = Some((now, to)),
-            Entry::Received(id) => self.message(id).receipts.push(process),
+            Entry::Received(id) => {
+                life.received_at = Some(now);
+                self.message(id).receipts.push(process);
+            }
+            Entry::ReceivedSlow(id) => {
+                self.last_slow_message = Some(now);
+                self.record(process, Entry::Received(id), now);
+            }
         }
     }
 
@@ -160,6 +186,11 @@ impl Ledger {
 
     pub fn has_started(&self, process: usize) -> bool {
         self.processes[process].has_started
+    }
+
+    /// Returns when a handler last began a slow message.
+    pub fn last_slow_message(&self) -> Option<Instant> {
+        self.last_slow_message
     }
 
     pub fn have_all_flushed(&self) -> bool {
@@ -205,9 +236,7 @@ impl Ledger {
     /// Checks all that has begun before `end`, in a round without faults so far. This also fails
     /// while some of it is still under way.
     pub fn audit_rolling_restart(&self, end: Instant) -> Result<()> {
-        for (process, life) in self.processes.iter().enumerate() {
-            ensure!(!life.may_have_lost(), "the stop of process {process} has failed: {life:?}");
-        }
+        self.audit_lossless(end)?;
         for (id, call) in &self.calls {
             let Some((_, kind)) = call.start.filter(|(at, _)| *at < end) else { continue };
             match (kind, call.ends.first()) {
@@ -218,6 +247,14 @@ impl Ledger {
                     if text.contains("in time") => {}
                 _ => bail!("{id:?} has not succeeded: {call:?}"),
             }
+        }
+        Ok(())
+    }
+
+    /// Checks that no stop has failed, and that each message from before `end` has come once.
+    pub fn audit_lossless(&self, end: Instant) -> Result<()> {
+        for (process, life) in self.processes.iter().enumerate() {
+            ensure!(!life.may_have_lost(), "the stop of process {process} has failed: {life:?}");
         }
         for (id, message) in &self.messages {
             let is_due = message.sent.is_some_and(|(at, _)| at < end);
@@ -315,7 +352,12 @@ impl Life {
         let Some(stop_began) = signalled.into_iter().chain(self.failed_at).min() else {
             return (!is_killed).then_some("has ended without a cause");
         };
-        if self.time_awake(stop_began..ended) > MAX_STOP + SLACK {
+        let handled_at = self.received_at.map_or(stop_began, |at| at.max(stop_began));
+        if self.has_left_unread && ended + SLACK < handled_at + STOP_TIMEOUT {
+            return Some("has given up its inbox although it made progress");
+        }
+        let progressed_at = self.delivered_at.map_or(handled_at, |at| at.max(handled_at));
+        if self.time_awake(progressed_at..ended) > STOP_TIMEOUT + CLOSING_TIME + SLACK {
             return Some("has not stopped in time");
         }
         match status.code() {
@@ -405,5 +447,26 @@ mod tests {
         assert!(verdict([], [0, 130]).contains("wrong status"));
         assert!(verdict([(1, 60, Entry::Failed)], [0, 0]).contains("not reported"));
         assert!(verdict([(1, 40, Entry::Failed)], [0, 1]).contains("not stopped in time"));
+    }
+
+    #[test]
+    fn a_stop_has_its_time_anew_after_each_progress() {
+        const FAILED: (usize, u64, Entry) = (1, 20, Entry::Failed);
+        let received_at = |second| (1, second, Entry::Received(ID));
+        let delivered_at = |second| (1, second, Entry::Delivered);
+        assert_eq!(verdict([SENT, FAILED, received_at(52)], [0, 1]), "passes");
+        assert_eq!(verdict([FAILED, delivered_at(52)], [0, 1]), "passes");
+        assert!(verdict([SENT, FAILED, received_at(48)], [0, 1]).contains("not stopped in time"));
+        assert!(verdict([FAILED, delivered_at(48)], [0, 1]).contains("not stopped in time"));
+    }
+
+    #[test]
+    fn only_a_stuck_stop_gives_up_its_inbox() {
+        let gives_up_after_receipt_at = |second| {
+            let received = (1, second, Entry::Received(ID));
+            verdict([SENT, (1, 20, Entry::Failed), received, (1, 61, Entry::LeftUnread)], [0, 1])
+        };
+        assert_eq!(gives_up_after_receipt_at(52), "passes");
+        assert!(gives_up_after_receipt_at(60).contains("although it made progress"));
     }
 }

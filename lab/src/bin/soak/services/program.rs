@@ -9,11 +9,14 @@ use anyhow::Result;
 use crossbeam_channel::{Receiver, tick, unbounded};
 use lab::servers::{Servers, secret_key};
 use lab::worker;
+use parking_lot::Mutex;
 use raft_cluster::{
-    AskError, BoxError, Caller, Envelope, FlushError, NoAnswer, Pid, Scope, Service, Stop,
+    AskError, BoxError, Caller, Envelope, FlushError, Loss, Monitor, NoAnswer, Pid, Scope, Service,
+    Stop,
 };
 use serde::{Deserialize, Serialize};
 
+use super::bursts::Burst;
 use super::ledger::{Entry, Id, Outcome};
 
 /// The pause between two calls of one kind.
@@ -28,11 +31,12 @@ const TIME_PER_MESSAGE: Duration = Duration::from_millis(1);
 const PARALLEL_HANDLERS: u32 = 3;
 
 /// Messages leave in bursts, so that a stop often finds some in the inbox.
-const BURST_LEN: usize = 25;
 const BURST_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How many further calls an overload adds in each [`CALL_INTERVAL`]: four times a peer's capacity.
 const OVERLOAD_CALLS: usize = 60;
+
+const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const REFUSAL: &str = "the question asks for an error";
 
@@ -52,6 +56,10 @@ pub enum Request {
     Overload(Option<(Pid, Kind)>),
     /// Makes the handler of a peer fail or panic, by a question or by a message.
     Provoke { peer: Pid, order: Order, as_question: bool },
+    /// Sends bursts to a peer.
+    Send(Pid, Vec<Burst>),
+    /// Sends bursts to a peer once the stop has emptied the inbox.
+    SendLast(Pid, Vec<Burst>),
     /// Creates no more load, and flushes the messages.
     Quiet,
 }
@@ -86,6 +94,10 @@ pub enum Order {
     Panic,
     /// This server declines, and any other succeeds.
     DeclineAt(Pid),
+    /// The message costs the service this much time, however many handlers it has.
+    Take(Duration),
+    /// The handler never returns if its service is stopping.
+    HangInStop,
 }
 
 type Payload = (Id, Order);
@@ -96,8 +108,14 @@ pub fn run(setup: &Setup) -> Result<()> {
     if setup.servers.has_keys() {
         service = service.options(|server| server.secret_key(secret_key(setup.pid)));
     }
-    let state =
-        &State { setup, stop, next_number: AtomicU32::new(0), is_quiet: AtomicBool::new(false) };
+    let state = &State {
+        setup,
+        stop,
+        next_number: AtomicU32::new(0),
+        is_quiet: AtomicBool::new(false),
+        sending: Mutex::default(),
+        last_bursts: Mutex::default(),
+    };
     let requests = forward_requests();
     let result = service.run(|service| {
         record(&Entry::Started);
@@ -105,15 +123,23 @@ pub fn run(setup: &Setup) -> Result<()> {
         program.spawn_load(requests);
         if setup.pid.as_u32().is_multiple_of(2) {
             service.serve_parallel(PARALLEL_HANDLERS as usize, |envelope| {
-                program.handle(&envelope, TIME_PER_QUESTION * PARALLEL_HANDLERS)
+                program.handle(&envelope, PARALLEL_HANDLERS)
             });
         } else {
-            service.serve(|envelope| program.handle(&envelope, TIME_PER_QUESTION));
+            service.serve(|envelope| program.handle(&envelope, 1));
+        }
+        record_deliveries(service.monitor.clone());
+        if let Some((peer, bursts)) = state.last_bursts.lock().take() {
+            program.send_bursts(peer, &bursts)?;
         }
         Ok(())
     });
     record(&Entry::Returned);
     if let Err(error) = result {
+        let mut losses = error.report.iter().flat_map(|report| &report.losses);
+        if losses.any(|loss| matches!(loss, Loss::Unread { .. })) {
+            record(&Entry::LeftUnread);
+        }
         io::stderr().write_all(format!("server {} has failed: {error}\n", setup.pid).as_bytes())?;
         process::exit(1);
     }
@@ -133,6 +159,21 @@ fn forward_requests() -> Receiver<Request> {
     requests
 }
 
+/// Records each time that the peers have acknowledged more, until the process exits.
+fn record_deliveries(monitor: Monitor) {
+    let count = move || monitor.stats().peers.iter().map(|peer| peer.acknowledged).sum::<u64>();
+    let mut before = count();
+    thread::spawn(move || {
+        for _ in tick(DELIVERY_POLL_INTERVAL) {
+            let now = count();
+            if now > before {
+                record(&Entry::Delivered);
+            }
+            before = now;
+        }
+    });
+}
+
 fn record(entry: &Entry) {
     worker::notify(entry).expect("the parent runs");
 }
@@ -142,6 +183,9 @@ struct State<'a> {
     stop: Stop,
     next_number: AtomicU32,
     is_quiet: AtomicBool,
+    /// Keeps the messages of several threads in the order of their ids, which the audit relies on.
+    sending: Mutex<()>,
+    last_bursts: Mutex<Option<(Pid, Vec<Burst>)>>,
 }
 
 #[derive(Clone, Copy)]
@@ -151,14 +195,19 @@ struct Program<'scope, 'env> {
 }
 
 impl<'scope> Program<'scope, '_> {
-    fn handle(self, envelope: &Envelope, time_per_question: Duration) -> Result<(), BoxError> {
-        let (id, order): Payload = envelope.parse_json()?;
+    fn handle(self, envelope: &Envelope, handlers: u32) -> Result<(), BoxError> {
+        // Unlike `parse_json`, this ignores the padding.
+        let mut json = serde_json::Deserializer::from_slice(&envelope.msg);
+        let (id, order) = Payload::deserialize(&mut json)?;
         if order == Order::DeclineAt(self.state.setup.pid) {
             return Ok(self.service.asker.decline(envelope)?);
         }
         if envelope.is_question() {
             record(&Entry::Ran(id));
-            thread::sleep(time_per_question);
+            thread::sleep(TIME_PER_QUESTION * handlers);
+        } else if let Order::Take(time) = order {
+            record(&Entry::ReceivedSlow(id));
+            thread::sleep(time * handlers);
         } else {
             record(&Entry::Received(id));
             thread::sleep(TIME_PER_MESSAGE);
@@ -173,6 +222,12 @@ impl<'scope> Program<'scope, '_> {
                 record(&Entry::Failed);
                 // Unlike `panic!`, this skips the hook that ends a worker.
                 panic::resume_unwind(Box::new("the sender asks for a panic"))
+            }
+            Order::HangInStop if self.state.stop.is_requested() => {
+                record(&Entry::Failed);
+                loop {
+                    thread::park();
+                }
             }
             _ if envelope.is_question() => Ok(self.service.asker.answer_json(envelope, &id)?),
             _ => Ok(()),
@@ -208,7 +263,7 @@ impl<'scope> Program<'scope, '_> {
             let result = asker.fail_fast().ask_json(peer, &payload, Kind::FailFast.timeout());
             record_result(payload, result);
         });
-        self.service.spawn(move || self.send_bursts());
+        self.service.spawn(move || self.send_steadily());
 
         self.service.spawn(move || {
             let ticks = tick(CALL_INTERVAL);
@@ -250,12 +305,9 @@ impl<'scope> Program<'scope, '_> {
         !self.state.stop.is_requested() && !self.state.is_quiet.load(Ordering::Relaxed)
     }
 
-    fn send_bursts(self) -> Result<(), BoxError> {
+    fn send_steadily(self) -> Result<(), BoxError> {
         while self.creates_load() {
-            let peer = self.peers()[0];
-            for _ in 0..BURST_LEN {
-                self.send(peer, Order::Succeed)?;
-            }
+            self.send_bursts(self.peers()[0], &[Burst::USUAL])?;
             thread::sleep(BURST_INTERVAL);
         }
         if self.state.is_quiet.load(Ordering::Relaxed) {
@@ -286,7 +338,11 @@ impl<'scope> Program<'scope, '_> {
             Request::Provoke { peer, order, as_question: true } => {
                 self.start(caller, Kind::Caller, &[peer], order)?;
             }
-            Request::Provoke { peer, order, as_question: false } => self.send(peer, order)?,
+            Request::Provoke { peer, order, as_question: false } => self.send(peer, order, 0)?,
+            Request::Send(peer, bursts) => self.send_bursts(peer, &bursts)?,
+            Request::SendLast(peer, bursts) => {
+                *self.state.last_bursts.lock() = Some((peer, bursts))
+            }
             Request::Quiet => self.state.is_quiet.store(true, Ordering::Relaxed),
         }
         Ok(())
@@ -301,12 +357,23 @@ impl<'scope> Program<'scope, '_> {
         peers
     }
 
-    fn send(self, to: Pid, order: Order) -> Result<(), BoxError> {
+    fn send_bursts(self, to: Pid, bursts: &[Burst]) -> Result<(), BoxError> {
+        for burst in bursts {
+            for _ in 0..burst.len {
+                self.send(to, burst.order, burst.padding)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn send(self, to: Pid, order: Order, padding: usize) -> Result<(), BoxError> {
+        let _in_order = self.state.sending.lock();
         // A message to a removed peer would fail the service, and so excuse all its losses.
         if self.service.monitor.peers().contains(&to) {
             let id = self.new_id();
+            let message = [serde_json::to_vec(&(id, order))?, vec![0; padding]].concat();
             record(&Entry::Sent { id, to });
-            self.service.outbox.send(Envelope::json(to, &(id, order))?)?;
+            self.service.outbox.send(Envelope::to(to, message))?;
         }
         Ok(())
     }

@@ -1,0 +1,46 @@
+//! The bursts of messages that the services send each other.
+//!
+//! With the default options, an inbox holds 4,096 messages or 8 MiB, and a send window 8 MiB.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::program::Order;
+
+/// Equal messages that leave without a pause.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Burst {
+    pub len: usize,
+    pub order: Order,
+    /// How many bytes follow the payload of each message.
+    pub padding: usize,
+}
+
+impl Burst {
+    /// The steady load.
+    pub const USUAL: Self = Self::of(25, Order::Succeed);
+
+    /// Fits into an inbox, and keeps the handlers busy for 12 s.
+    pub const BACKLOG: Self = Self::slow(600, 20);
+
+    /// Keeps the handlers busy for 3 s.
+    pub const SHORT_BACKLOG: Self = Self::slow(150, 20);
+
+    /// Exceeds an inbox or a send window, but is quick to handle.
+    pub const FLOOD: Self = Self { padding: 256 << 10, ..Self::of(40, Order::Succeed) };
+
+    /// Exceeds an inbox by so much that its last message gets in only after 10 s.
+    pub const SLOW_FLOOD: Self = Self { padding: 256 << 10, ..Self::slow(132, 100) };
+
+    /// Blocks all handlers for almost 7 s: well beyond the linger time, but within a stop's timeout.
+    pub const PAUSE: Self = Self::slow(3, 2_300);
+
+    pub const fn of(len: usize, order: Order) -> Self {
+        Self { len, order, padding: 0 }
+    }
+
+    const fn slow(len: usize, millis_per_message: u64) -> Self {
+        Self::of(len, Order::Take(Duration::from_millis(millis_per_message)))
+    }
+}
