@@ -20,10 +20,12 @@ pub fn example(name: &str) -> PathBuf {
 }
 
 /// Returns a command with an empty stdin and piped outputs. It ignores the developer's settings for
-/// logs and colours.
+/// logs, colours and backtraces, unless the caller sets those variables again.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env_remove("RUST_LOG").env_remove("CLICOLOR_FORCE");
+    // On a busy machine, printing a backtrace can take longer than the deadline of a stop.
+    command.env_remove("RUST_BACKTRACE").env_remove("RUST_LIB_BACKTRACE");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
