@@ -15,8 +15,10 @@
 //! A copy of this file needs the crates `raft-cluster`, `serde`, `serde_json`, and `xxhash-rust`
 //! with the features `std` and `xxh3`.
 
+use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{self, Path};
 use std::time::Duration;
@@ -63,7 +65,7 @@ fn main() -> Result<(), BoxError> {
     let config = Config::load("config.json")?;
     let (path, result) = match &arguments[..] {
         [role, path] if role == "send" => (path, send(&config, path.as_ref())),
-        [role, path] if role == "receive" => (path, receive(&config, &path::absolute(path)?)),
+        [role, path] if role == "receive" => (path, receive(&config, path.as_ref())),
         _ => return Err("usage: transfer send|receive FILE".into()),
     };
     result.map_err(|error| format!("cannot transfer {}: {error}", Path::new(path).display()).into())
@@ -130,6 +132,12 @@ fn ask_until_answered(
 }
 
 fn receive(config: &Config, path: &Path) -> Result<(), BoxError> {
+    // `Path` ignores a trailing `/` or `/.`, so only the last rename would fail.
+    let ends_with = |name: &OsStr| path.as_os_str().as_bytes().ends_with(name.as_bytes());
+    if !path.file_name().is_some_and(ends_with) {
+        return Err("it names a folder: add the name of the file".into());
+    }
+    let path = &path::absolute(path)?;
     if existing_file(path)?.is_some() {
         // A rename would also replace a file that is protected against writing.
         File::options().write(true).open(path)?;

@@ -175,6 +175,16 @@ fn a_folder_is_refused_at_once() {
 }
 
 #[test]
+fn the_path_of_a_missing_folder_is_refused_at_once() {
+    let site = Site::of(&[1, 2]);
+    for path in ["copies/", "copies/.", "copies/.."] {
+        let receiver = Process::spawn(site.command(example("transfer")).args(["receive", path]));
+        assert_fails(receiver, &format!("cannot transfer {path}: it names a folder"));
+        assert!(!site.path("copies.part").exists());
+    }
+}
+
+#[test]
 fn a_pipe_is_neither_read_nor_replaced() {
     let site = Site::of(&[1, 2]);
     assert!(site.command("mkfifo").args(["original", "copy"]).status().unwrap().success());
