@@ -180,6 +180,11 @@ fn advice(endpoint: &Endpoint, error: &io::Error) -> &'static str {
         (io::ErrorKind::PermissionDenied, Endpoint::Tcp { .. }) => {
             " (a sandbox or a security policy, such as Landlock or SELinux, may forbid it)"
         }
+        (io::ErrorKind::PermissionDenied, Endpoint::Ipc { .. }) => {
+            " (this user must be allowed to write to the socket, its `.lock` file and their folder: \
+             if another user has left those files, as `sudo` does, delete both once that user's \
+             server has ended)"
+        }
         _ => "",
     }
 }

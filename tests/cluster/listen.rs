@@ -117,6 +117,39 @@ fn the_datagram_socket_of_another_program_fails_the_start() {
     assert!(error.to_string().contains("another program uses this address"), "{error}");
 }
 
+/// Files without any permissions stand for those that a run as another user has left.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_socket_or_lock_file_of_another_user_is_named_as_the_cause() {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt;
+
+    use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
+
+    let unprivileged = std::thread::spawn(|| {
+        // Root would ignore the permissions. Capabilities belong to a thread.
+        let none = CapabilitySet::empty();
+        let sets = CapabilitySets { effective: none, permitted: none, inheritable: none };
+        set_capabilities(None, sets).unwrap();
+
+        for cluster in Cluster::with_each_transport(1) {
+            let socket = cluster.url(ONE).trim_start_matches("ipc://");
+            let lock = &format!("{socket}.lock");
+            drop(UnixListener::bind(socket).unwrap());
+            fs::write(lock, "").unwrap();
+            for path in [socket, lock] {
+                fs::set_permissions(path, Permissions::from_mode(0o000)).unwrap();
+                let error = format!("{:?}", cluster.builder(ONE).start().unwrap_err());
+                assert!(error.contains(path) && error.contains("another user"), "{error}");
+                assert!(!error.contains("another program"), "{error}");
+                fs::remove_file(path).unwrap();
+            }
+            let _running = cluster.start(ONE);
+        }
+    });
+    unprivileged.join().unwrap();
+}
+
 /// Landlock restricts the calling thread, and the threads that it starts.
 #[test]
 #[cfg(target_os = "linux")]
