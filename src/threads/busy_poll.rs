@@ -42,7 +42,7 @@ const PARTS: u32 = 128;
 const RESERVE: Duration = Duration::from_millis(5);
 
 /// While the thread polls, it yields the processor after each attempt, so that other threads can run.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Poller {
     mode: BusyPoll,
     /// When the thread ran out of work.
@@ -55,13 +55,7 @@ pub(crate) struct Poller {
 
 impl Poller {
     pub(crate) fn new(mode: BusyPoll) -> Self {
-        Self {
-            mode,
-            since: None,
-            is_polling: false,
-            was_wait_short: false,
-            pauses_until: Time::START,
-        }
+        Self { mode, ..Self::default() }
     }
 
     /// Records that the thread has found work.
