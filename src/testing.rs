@@ -254,8 +254,9 @@ impl Builder {
     /// Starts the server on a simulated network, without sockets and ports. A test can cause faults
     /// on this network. Requires the feature `testing`, whose [module](crate::testing) shows an
     /// example.
-    pub fn network(self, network: &Network) -> Self {
-        self.simulated(network.driver.clone())
+    pub fn network(mut self, network: &Network) -> Self {
+        self.network = Some(network.driver.clone());
+        self
     }
 }
 

@@ -188,7 +188,8 @@ impl Table {
                 self.ended.push((call, None));
                 return (id, None);
             }
-            self.set_timeout(id, call.times_out_at);
+            self.timeouts.insert((call.times_out_at, id));
+            self.set_alarm(call.times_out_at);
         }
         let priority = Priority::of(id);
         // A call that is waiting to be scheduled could be older, and want the same peer.
@@ -206,11 +207,6 @@ impl Table {
     fn take_serial(&mut self) -> u64 {
         self.next_serial += 1;
         self.next_serial
-    }
-
-    fn set_timeout(&mut self, id: CallId, time: Time) {
-        self.timeouts.insert((time, id));
-        self.set_alarm(time);
     }
 
     fn set_alarm(&mut self, time: Time) {
