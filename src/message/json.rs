@@ -11,7 +11,7 @@ use serde::ser::{self, Serialize, Serializer};
 
 use crate::text::escaped;
 
-/// Escapes the text of an error, because serde quotes an unknown variant or field as it has arrived.
+/// Escapes the text of an error, because serde quotes an unknown variant or field verbatim.
 pub(super) fn from_json<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(json).map_err(|error| {
         // `custom` takes the line and the column from the text.

@@ -28,13 +28,14 @@ pub enum BusyPoll {
 /// How long a thread polls for work before it sleeps.
 const POLL_TIME: Duration = Duration::from_micros(250);
 
-/// Polling cannot shorten a wait of this length to [`POLL_TIME`], so none follows it.
+/// The thread does not poll after a wait this long, because polling could not have shortened that
+/// wait to [`POLL_TIME`].
 const LONG_WAIT: Duration = Duration::from_micros(600);
 
 /// What it costs to wake a thread.
 const WAKE_UP: Duration = Duration::from_micros(20);
 
-/// Polling may waste one in this many parts of the time.
+/// Polling may waste at most `1 / PARTS` of the thread's time.
 const PARTS: u32 = 128;
 
 /// How much waste the account can absorb at once, so that a hiccup of the machine does not stop the

@@ -20,7 +20,7 @@ const BLOCKED_AFTER: Duration = Duration::from_millis(10);
 pub(super) struct QueuedCredits {
     /// How many envelopes have ever entered the outbox. This is the position of the newest.
     entered: u64,
-    /// The position of each credit and the time at which it has entered, oldest first.
+    /// The position of each credit and the time at which it entered the outbox, oldest first.
     entries: VecDeque<(u64, Time)>,
     /// The newest credit for each peer, unless it was repeated.
     newest: BTreeMap<Pid, QueuedCredit>,

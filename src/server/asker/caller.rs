@@ -92,8 +92,8 @@ impl<K: Send + 'static> Caller<K> {
     /// A call keeps its message until it ends, and its answer until you take the result. To limit
     /// that memory, start the next call when you take a result.
     ///
-    /// The server's output thread keeps the timeouts, so a `tracing` subscriber that blocks delays
-    /// them.
+    /// The server's output thread enforces the timeouts, so a `tracing` subscriber that blocks
+    /// delays them.
     pub fn start(&self, key: K, peers: &[Pid], msg: impl Into<Bytes>, timeout: Duration) {
         let set = Arc::clone(&self.0);
         let on_result = move |result| {

@@ -7,8 +7,8 @@ use crate::time::Time;
 /// How long the outboxes may wait for the reader in total before the server warns.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
-/// Adds up the waits of the outboxes for the reader of the events. A single wait would not do,
-/// because each event that a slow reader takes ends it.
+/// Adds up how long the outboxes wait for the application to read its events. Timing a single wait
+/// would miss a slow reader, because each event that it takes ends the wait.
 #[derive(Debug, Default)]
 pub(super) struct ReaderWait {
     total: Duration,

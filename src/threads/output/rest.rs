@@ -12,7 +12,7 @@ use crate::time::Time;
 /// For how long after its end a peer is tried at the normal rate, because it may be restarting.
 const RESTART_TIME: Duration = Duration::from_secs(10);
 
-/// The time between two attempts from then on, and thus how old the peer's diagnosis can be.
+/// The time between two attempts after `RESTART_TIME`. The peer's diagnosis can be this old.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time between two checks for new rejections, which do not wake the output thread.

@@ -29,7 +29,7 @@ pub(crate) struct Returns {
 /// The state of the one warning that a running server gives if nobody takes its returned messages.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Warning {
-    /// The application has had the event of each returned ordinary message.
+    /// The application has read the event for every returned ordinary message.
     Unneeded,
     /// Such an event may be unread.
     Pending,

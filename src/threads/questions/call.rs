@@ -61,7 +61,8 @@ pub(crate) enum OnAbsence {
     Fail,
 }
 
-/// Whom a call may ask. Calls with equal routes choose alike, so they wait in one queue.
+/// The peers that a call may ask. Calls with equal routes choose the same peer, so they wait in one
+/// queue.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Route {
     /// In the order of preference. Most calls have few, and then save an allocation.
@@ -78,7 +79,7 @@ pub(super) struct Route {
 struct Skipped {
     peer: Pid,
     process: Incarnation,
-    /// The error for the case that no other candidate is left. `None` if it has declined the
+    /// The error to return if no other candidate is left. `None` if the process has declined the
     /// question. It is then never asked again, but its successor is worth waiting for.
     error: Option<NoAnswer>,
     /// The link may have caused the error, so it holds only for this [`Peer::session`].

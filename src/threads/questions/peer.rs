@@ -32,8 +32,8 @@ pub(super) struct Peer {
     pub(super) status: Status,
     /// Gets a new value each time that the peer comes up, even with the same process.
     pub(super) session: u64,
-    /// The process that is known to hear this one. Any other may stop without sending this server a
-    /// last acknowledgement, so questions to it could not be repeated.
+    /// The peer's process that is known to hear this server. Any other process may stop without
+    /// sending this server a last acknowledgement, so questions to it could not be repeated.
     pub(super) confirmed: Option<Incarnation>,
     /// The last process that has stopped reading. It may still be up, to send its last answers.
     pub(super) stopped: Option<Incarnation>,

@@ -90,7 +90,7 @@ pub(crate) struct Table {
     timeouts: BTreeSet<(Time, CallId)>,
     /// When the output thread will call `handle_timeout` at the latest.
     alarm: Time,
-    /// Wakes the output thread if that is too late.
+    /// Wakes the output thread if the table has work before `alarm`.
     requests: Sender<Request>,
     /// Opens the outbox for the questions to a peer.
     open_outbox: Box<dyn Fn(Pid) -> Sender<Envelope> + Send>,
@@ -413,14 +413,14 @@ impl Table {
         self.alarm
     }
 
-    /// Fails each call that finds no candidate to ask, now and from now on.
+    /// Fails every call, open or future, that finds no candidate to ask.
     pub(crate) fn stop_waiting_for_peers(&mut self) {
         if mem::take(&mut self.waits_for_peers) {
             self.backlog.wake_all();
         }
     }
 
-    /// Returns the peers for whose answers, or for space at which, calls are waiting.
+    /// Returns the peers that calls are waiting for, either for an answer or for capacity.
     pub(crate) fn awaited_peers(&self) -> impl Iterator<Item = Pid> {
         let is_awaited = |(pid, peer): &(&Pid, &Peer)| {
             !peer.in_flight.is_empty() || self.backlog.first_blocked(**pid).is_some()
@@ -445,7 +445,8 @@ impl Table {
 
 // How a call goes from one state to the next.
 impl Table {
-    /// Lets the waiting calls proceed that can. The output thread continues that if they are many.
+    /// Advances the waiting calls that are able to proceed. If they exceed the work budget, the
+    /// output thread schedules the rest.
     pub(super) fn schedule(&mut self) {
         if self.backlog.is_idle() {
             return;
@@ -458,7 +459,7 @@ impl Table {
         self.set_alarm(Time::START);
     }
 
-    /// Lets the head of a queue send its question, wait on, or fail.
+    /// Decides whether the head of a queue sends its question, keeps waiting, or fails.
     fn route(&mut self, head: Priority) {
         let id = head.call();
         let Some(call) = self.calls.get(&id) else { return };
@@ -571,7 +572,7 @@ impl Table {
         self.end_attempt(attempt);
     }
 
-    /// Ends the wait of the open calls for a successor of this process.
+    /// Stops the open calls from waiting for a successor of this process.
     fn expect_no_successor(&mut self, pid: Pid, process: Incarnation) {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
         let is_known = peer.last_process.is_some_and(|(last, _)| last == process);

@@ -27,8 +27,8 @@ const IPV4: [(Ipv4Addr, u32); 13] = [
     (Ipv4Addr::new(240, 0, 0, 0), 4),     // reserved, and used for pods in Kubernetes
 ];
 
-/// The same for IPv6. `64:ff9b::/96` is missing on purpose: a translator puts the whole IPv4
-/// internet there.
+/// The IPv6 networks that the internet does not route. `64:ff9b::/96` is missing on purpose: a
+/// translator puts the whole IPv4 internet there.
 const IPV6: [(Ipv6Addr, u32); 6] = [
     (Ipv6Addr::LOCALHOST, 128),
     (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0), 32), // documentation
