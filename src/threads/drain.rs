@@ -6,7 +6,7 @@
 //! | progress | seen by | why it is finite |
 //! |---|---|---|
 //! | a message leaves the inbox | the service | nothing more enters the inbox |
-//! | a delivery that the application waits for, while messages remain in the inbox | the output thread | [`Drain::counts_sends_until`] |
+//! | a delivery that the application waits for, while messages remain to be handled | the output thread | [`Drain::counts_sends_until`] |
 //! | a delivery of the last ordinary messages, while the inbox still drains | the output thread | the outboxes are closed |
 //!
 //! A *delivery* is a message that enters a peer's inbox. A fragment is none, because each new
@@ -51,9 +51,9 @@ pub(crate) struct Renewal {
     pub(crate) timeout: Duration,
     /// How long ago the stop began, or the inbox last shrank.
     pub(crate) age: Duration,
-    /// Signals the deliveries that are progress while the application runs. Without this channel,
-    /// or once it is disconnected, none is.
-    pub(crate) deliveries: Option<Sender<()>>,
+    /// Signals the deliveries that are progress while the application runs. The service
+    /// disconnects this channel once no message remains to be handled, and then none is.
+    pub(crate) deliveries: Sender<()>,
 }
 
 impl Drain {
@@ -77,7 +77,7 @@ impl Drain {
     }
 
     /// Handles a delivery to the peer of `link`. `is_awaited` says whether the application waits for
-    /// a peer, in a `send` or a `flush`.
+    /// that peer, in a `send` or a `flush`.
     pub(super) fn handle_delivery(
         &mut self,
         link: &Outgoing,
@@ -90,7 +90,6 @@ impl Drain {
                 return;
             }
         } else {
-            let Some(deliveries) = deliveries else { return };
             let counts = link.streams().oldest().is_some_and(|at| at <= self.counts_sends_until);
             if !counts || !is_awaited() {
                 return;

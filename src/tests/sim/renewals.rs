@@ -35,7 +35,8 @@ impl Stop {
 
     fn renew(&self, site: &mut Site) {
         let server = site.server(TWO);
-        let deliveries = (!server.mailbox.inbox.is_empty()).then(|| self.on_delivery.clone());
+        let has_backlog = !server.mailbox.inbox.is_empty();
+        let deliveries = if has_backlog { self.on_delivery.clone() } else { bounded(1).0 };
         server.renew_drain(Renewal { timeout: TIMEOUT, age: Duration::ZERO, deliveries });
     }
 

@@ -5,7 +5,7 @@
 
 use harness::BOUND;
 use raft_cluster::crossbeam_channel::{RecvTimeoutError, bounded, unbounded};
-use raft_cluster::{Envelope, Receiver};
+use raft_cluster::{BoxError, Envelope, Receiver, Scope, ServiceError};
 use serde_json::Value;
 
 use super::{CLIENT, Running, Stage, is_warning};
@@ -51,28 +51,55 @@ fn a_stop_handles_its_whole_inbox_and_warns_once_of_a_kill() {
     assert_eq!(warnings, 1);
 }
 
-#[test]
-fn a_stop_goes_on_while_its_handler_waits_for_deliveries() {
+/// Sends three messages more than fit into the client's inbox, and waits until they have arrived.
+fn forward(service: Scope) -> Result<(), BoxError> {
+    for _ in 0..4_096 + 3 {
+        service.outbox.send(Envelope::to(CLIENT, "result"))?;
+    }
+    Ok(service.flusher.flush(CLIENT, BOUND)?)
+}
+
+/// Stops a service with these messages, while its client reads one result in each step.
+fn stop_beside_slow_reader(
+    messages: &[&'static str],
+    work: fn(Scope) -> Result<(), BoxError>,
+) -> Result<(), ServiceError> {
     let stage = Stage::new();
-    let (running, log) = Running::start_with_log(stage.service_with_default_stop(), |service| {
-        service.serve(|task| {
-            if task.msg == "forward" {
-                // The last three do not fit into the client's inbox.
-                for _ in 0..4_096 + 3 {
-                    service.outbox.send(Envelope::to(CLIENT, "result"))?;
-                }
-                service.flusher.flush(CLIENT, BOUND)?;
-            }
-            Ok(())
-        });
+    let (running, log) = Running::start_with_log(stage.service_with_default_stop(), work);
+    stage.deliver(messages.iter().copied());
+    stage.stop.request();
+    pace(&log, || drop(stage.mailbox.inbox.recv_timeout(BOUND).unwrap()));
+    running.result()
+}
+
+#[test]
+fn a_stop_goes_on_while_the_handler_of_its_last_message_waits_for_deliveries() {
+    let stopped = stop_beside_slow_reader(&["last"], |service| {
+        service.serve(|_| forward(service));
         Ok(())
     });
-    stage.deliver(["forward", "remains"]);
-    stage.stop.request();
+    stopped.unwrap();
+}
 
-    let (backlogs, _) = pace(&log, || drop(stage.mailbox.inbox.recv_timeout(BOUND).unwrap()));
-    running.result().unwrap();
-    assert_eq!(backlogs.len(), 3);
+#[test]
+fn a_stop_goes_on_while_a_loop_with_a_backlog_waits_for_deliveries() {
+    let stopped = stop_beside_slow_reader(&["first", "remains"], |service| {
+        service.inbox.recv()?;
+        forward(service)?;
+        service.inbox.recv()?;
+        Ok(())
+    });
+    stopped.unwrap();
+}
+
+#[test]
+fn deliveries_are_no_progress_for_work_that_has_left_the_inbox() {
+    let stopped = stop_beside_slow_reader(&["last"], |service| {
+        service.serve(|_| Ok(()));
+        forward(service)
+    });
+    let error = stopped.unwrap_err().to_string();
+    assert!(error.starts_with("the stop has timed out"), "{error}");
 }
 
 #[test]

@@ -48,8 +48,7 @@ impl Process {
         if renewing.taken.replace(app.taken) == Some(app.taken) {
             return;
         }
-        let has_backlog = app.inbox.as_ref().is_some_and(|inbox| !inbox.is_empty());
-        let deliveries = has_backlog.then(|| renewing.on_delivery.clone());
+        let deliveries = renewing.on_delivery.clone();
         let renewal = Renewal { timeout: drain.timeout, age: Duration::ZERO, deliveries };
         requests.send(Request::RenewDrain(renewal)).expect("the server runs");
         drain.renewed_at = now;
