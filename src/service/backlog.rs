@@ -46,8 +46,8 @@ impl BacklogLog {
         }
         if due.warning.take_if(|at| now >= *at).is_some() {
             self.log.warn(&format!(
-                "needs more time to stop; {}. A kill would lose what is left, and any unsaved \
-                 state, so give the process a long grace period, or set `Service::stop_timeout`",
+                "is still stopping; {}. A kill would lose them and any unsaved state, so the \
+                 grace period of this process must outlast its stop",
                 self.describe(unread)
             ));
         }
@@ -59,9 +59,10 @@ impl BacklogLog {
             counts.push(format!("{} in the outbox", self.outbox.len()));
         }
         for peer in self.monitor.stats().peers {
+            // A batch counts whole until its last message has arrived.
             let count = peer.queued + peer.in_flight;
             if count > 0 {
-                counts.push(format!("{count} for peer {}", peer.pid));
+                counts.push(format!("up to {count} for peer {}", peer.pid));
             }
         }
         format!("messages left: {}", counts.join(", "))

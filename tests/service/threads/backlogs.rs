@@ -25,7 +25,7 @@ fn pace(log: &Receiver<Value>, mut step: impl FnMut()) -> (Vec<String>, usize) {
             Err(RecvTimeoutError::Timeout) => panic!("the stop is silent"),
             Err(RecvTimeoutError::Disconnected) => return (backlogs, warnings),
         };
-        warnings += usize::from(is_warning(&line, "server 1 needs more time to stop"));
+        warnings += usize::from(is_warning(&line, "server 1 is still stopping"));
         if let Some(backlog) = backlog_of(&line) {
             backlogs.push(backlog.to_owned());
             step();
