@@ -12,7 +12,7 @@
 //!
 //! | mishap | consequence |
 //! |---|---|
-//! | a server stops gracefully | It finishes its tasks first, unless they outlast [`Service::stop_timeout`] |
+//! | a server stops gracefully | It waits 8 s for its tasks, and leaves slower ones to run again. For those, set [`Service::stop_timeout`] |
 //! | a worker crashes or is cut off | Its tasks go to the end of the queue. Each gets [`MAX_ATTEMPTS`] in one run |
 //! | the boss crashes | The next run does the tasks that have no result |
 //! | a task fails or panics | The boss prints the error, and leaves the task to the next run |

@@ -30,7 +30,8 @@ pub struct Scope<'scope, 'env: 'scope> {
     /// [decline](Asker::decline) them yourself if they take long.
     ///
     /// **Do not take messages from it while `serve` runs,** or a stop can reorder them. For batches,
-    /// write the whole loop yourself:
+    /// write the whole loop yourself. If `store` fails, only the messages after its batch are
+    /// [unread](crate::ServiceError::unread):
     ///
     /// ```
     /// use raft_cluster::{BoxError, Envelope, Scope};
