@@ -15,7 +15,14 @@ fn inbox(capacity: usize, limit: usize) -> (BoundedInbox, Receiver<Envelope>) {
 
 /// Puts in a payload with this many envelopes of 100 bytes.
 fn put(inbox: &mut BoundedInbox, count: usize, now: Time) -> Put {
-    inbox.put_all(envelopes(count), &mut Buffer::new(100 * count), now, Duration::ZERO, now)
+    inbox.put_all(
+        None,
+        &mut envelopes(count),
+        &mut Buffer::new(100 * count),
+        now,
+        Duration::ZERO,
+        now,
+    )
 }
 
 fn envelopes(count: usize) -> impl Iterator<Item = Envelope> {
@@ -49,7 +56,7 @@ fn buffers_that_take_turns_count_once_until_their_last_envelope_is_taken() {
     let mut buffers = [Buffer::new(1_000), Buffer::new(700)];
     for _ in 0..10 {
         for buffer in &mut buffers {
-            let put = inbox.put_all(envelopes(1), buffer, at(0), Duration::ZERO, at(0));
+            let put = inbox.put_all(None, &mut envelopes(1), buffer, at(0), Duration::ZERO, at(0));
             assert_matches!(put, Put::All);
         }
     }
@@ -88,7 +95,7 @@ fn offer(inbox: &mut BoundedInbox, bytes: usize, millis: Range<u64>) -> bool {
     for now in millis.step_by(100).map(at) {
         loop {
             let buffer = &mut Buffer::new(bytes);
-            match inbox.put_all(envelopes(1), buffer, now, Duration::ZERO, now) {
+            match inbox.put_all(None, &mut envelopes(1), buffer, now, Duration::ZERO, now) {
                 Put::All => {}
                 Put::Full(_) => break,
                 Put::Closed => return false,
@@ -133,7 +140,14 @@ fn the_drop_of_an_inbox_that_is_read_in_bursts_is_noticed() {
 #[test]
 fn heartbeats_that_had_to_wait_are_no_loss_and_are_forgotten_once_read() {
     let put_one = |inbox: &mut BoundedInbox, envelope| {
-        inbox.put_all([envelope].into_iter(), &mut Buffer::new(5), at(0), Duration::ZERO, at(0))
+        inbox.put_all(
+            None,
+            &mut [envelope].into_iter(),
+            &mut Buffer::new(5),
+            at(0),
+            Duration::ZERO,
+            at(0),
+        )
     };
     let (mut inbox, receiver) = inbox(1, 500);
     put(&mut inbox, 1, at(0));
@@ -151,7 +165,14 @@ fn heartbeats_that_had_to_wait_are_no_loss_and_are_forgotten_once_read() {
 fn a_heartbeat_that_was_read_does_not_hide_an_unread_ordinary_message() {
     let (mut inbox, receiver) = inbox(10, 500);
     let envelopes = [Envelope::broadcast("alive").or_return(), Envelope::broadcast("order")];
-    inbox.put_all(envelopes.into_iter(), &mut Buffer::new(10), at(0), Duration::ZERO, at(0));
+    inbox.put_all(
+        None,
+        &mut envelopes.into_iter(),
+        &mut Buffer::new(10),
+        at(0),
+        Duration::ZERO,
+        at(0),
+    );
     assert_eq!(receiver.try_recv().unwrap().msg, "alive");
     assert_eq!(inbox.channel.unread_ordinary(), 1);
 }
