@@ -22,7 +22,10 @@ pub struct ServiceError {
     /// The final report, with the undelivered messages, which you can still save. It is `None` if
     /// the server has not started.
     pub report: Option<Box<FinalReport>>,
-    /// The [ordinary](Envelope::is_ordinary) messages that have stayed in the inbox, in order. They
+    /// The [ordinary](Envelope::is_ordinary) messages on which a handler has failed after the
+    /// service's first failure. They precede `unread`, and the handler may have done part of their work.
+    pub failed: Vec<Envelope>,
+    /// The ordinary messages that have stayed in the inbox, in order. They
     /// are acknowledged, so nobody will send them again.
     pub unread: Vec<Envelope>,
     pub(super) text: String,
@@ -30,7 +33,8 @@ pub struct ServiceError {
 
 impl ServiceError {
     pub(super) fn of_start(error: BoxError) -> Self {
-        Self { text: with_causes(&*error), cause: Some(error), report: None, unread: Vec::new() }
+        let text = with_causes(&*error);
+        Self { text, cause: Some(error), report: None, failed: Vec::new(), unread: Vec::new() }
     }
 }
 

@@ -1,7 +1,7 @@
 //! The inbox as `serve` reads it. A stop can take out the questions, even while a handler is stuck.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::TryRecvError;
 
@@ -15,8 +15,8 @@ pub(super) struct Inbox {
     /// Whoever reads the channel holds this lock, so a sweep cannot reorder the messages.
     kept: Mutex<VecDeque<Envelope>>,
     declines_questions: AtomicBool,
-    /// How many one-way messages a handler has failed on.
-    failed: AtomicUsize,
+    /// The one-way messages on which a handler has failed, after the service's first failure.
+    pub(super) failed: Mutex<Vec<Envelope>>,
     /// The ordinary messages that were [abandoned](Self::abandon).
     pub(super) unread: Mutex<Vec<Envelope>>,
 }
@@ -28,7 +28,7 @@ impl Inbox {
             asker,
             kept: Mutex::default(),
             declines_questions: AtomicBool::new(false),
-            failed: AtomicUsize::new(0),
+            failed: Mutex::default(),
             unread: Mutex::default(),
         }
     }
@@ -50,18 +50,6 @@ impl Inbox {
     /// Returns how many envelopes wait. Like [`sweep`](Self::sweep), call this only after the drain.
     pub(super) fn len(&self) -> usize {
         self.kept.lock().len() + self.channel.len()
-    }
-
-    pub(super) fn note_failure(&self) {
-        self.failed.fetch_add(1, Ordering::SeqCst);
-    }
-
-    /// Returns how many envelopes wait, plus those on which a handler has failed. After the drain,
-    /// this reaches a new low exactly when a handler goes on after a success.
-    pub(super) fn unhandled(&self) -> usize {
-        // In the other order, a handler could fail and take its next message in between.
-        let waiting = self.len();
-        waiting + self.failed.load(Ordering::SeqCst)
     }
 
     pub(super) fn decline_further_questions(&self) {

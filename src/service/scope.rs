@@ -8,7 +8,7 @@ use crate::service::error::Failure;
 use crate::service::serving;
 use crate::service::shared::Shared;
 use crate::service::spawner::{IdleThread, Spawner};
-use crate::service::tasks::{Role, Task};
+use crate::service::tasks::{Task, TaskKind};
 use crate::{
     Asker, BoxError, Config, Envelope, Flusher, Monitor, PeerChanges, Pid, Receiver,
     ReconfigureError, SecretKey, Sender,
@@ -145,7 +145,8 @@ impl<'scope> Scope<'scope, '_> {
     /// ```
     #[track_caller]
     pub fn serve(self, handler: impl FnMut(Envelope) -> Result<(), BoxError>) {
-        serving::run(self.shared, Task::of_caller(Role::Handler), handler);
+        serving::run(self.shared, Task::of_caller(TaskKind::Handler), handler);
+        self.shared.note_served();
     }
 
     /// Works like [`serve`](Self::serve), but on this many threads, of which the calling thread is
@@ -157,7 +158,7 @@ impl<'scope> Scope<'scope, '_> {
         threads: usize,
         handler: impl Fn(Envelope) -> Result<(), BoxError> + Sync,
     ) {
-        let task = Task::of_caller(Role::Handler);
+        let task = Task::of_caller(TaskKind::Handler);
         let serve = || serving::run(self.shared, task, &handler);
         thread::scope(|pool| {
             for _ in 1..threads {
@@ -168,6 +169,7 @@ impl<'scope> Scope<'scope, '_> {
             }
             serve();
         });
+        self.shared.note_served();
     }
 
     /// Calls `work` on a new thread. Its error or panic stops the service, and `Ok` only ends the
@@ -204,7 +206,7 @@ impl<'scope> Scope<'scope, '_> {
     /// for that one, so a message that it sends during the stop can be lost without an error.
     #[track_caller]
     pub fn spawn(self, work: impl FnOnce() -> Result<(), BoxError> + Send + 'scope) {
-        let task = Task::of_caller(Role::Thread);
+        let task = Task::of_caller(TaskKind::Thread);
         match self.threads.start_thread("service-thread") {
             Ok(thread) => self.run_task(thread, task, work),
             Err(error) => self.shared.fail(Failure::error(task, error)),
@@ -220,8 +222,7 @@ impl<'scope> Scope<'scope, '_> {
     /// threads, though. To take work from them, or one item at a time, use a channel and
     /// [`spawn`](Self::spawn).
     ///
-    /// The last call may follow one that has just begun, so two calls must fit into 8 s, or into
-    /// your [`stop_timeout`](crate::Service::stop_timeout).
+    /// The last call may follow one that has just begun, so the stop can take as long as two calls.
     ///
     /// ```no_run
     /// use std::sync::atomic::{AtomicU64, Ordering};

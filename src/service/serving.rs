@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::atomic::Ordering;
 
 use crate::service::error::Failure;
 use crate::service::shared::Shared;
@@ -39,16 +40,17 @@ impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
             return self.handle_question(&envelope);
         }
         let from = envelope.from;
-        let handle = || {
-            if let Err(error) = (self.handler)(envelope) {
-                self.shared.fail(Failure::error(self.describe(from), error));
-                self.shared.inbox.note_failure();
-            }
-        };
-        if let Err(payload) = panic::catch_unwind(AssertUnwindSafe(handle)) {
-            self.handle_panic(from, &*payload);
-            self.shared.inbox.note_failure();
+        // A copy of every message would slow down the services that never fail.
+        let copy = self.shared.has_failed.load(Ordering::Relaxed).then(|| envelope.clone());
+        // The `Display` of the error is the application's code too.
+        let handle =
+            || (self.handler)(envelope).map_err(|error| Failure::error(self.describe(from), error));
+        match panic::catch_unwind(AssertUnwindSafe(handle)) {
+            Ok(Ok(())) => return,
+            Ok(Err(failure)) => self.shared.fail(failure),
+            Err(payload) => self.handle_panic(from, &*payload),
         }
+        self.shared.inbox.failed.lock().extend(copy);
     }
 
     fn handle_question(&mut self, question: &Envelope) {

@@ -3,9 +3,9 @@
 use std::any::Any;
 use std::mem;
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, ThreadId};
 
-use crate::service::backlog::BacklogLog;
 use crate::service::error::{Failure, ServiceError};
 use crate::service::inbox::Inbox;
 use crate::service::latch::Latch;
@@ -14,7 +14,7 @@ use crate::service::stop::Stop;
 use crate::service::tasks::{Task, Tasks};
 use crate::sync::Mutex;
 use crate::text::with_causes;
-use crate::{Asker, BoxError, Flusher, Loss, Mailbox, Monitor, Server};
+use crate::{Asker, BoxError, Envelope, Flusher, Loss, Mailbox, Monitor, Server};
 
 pub(super) struct Shared {
     pub(super) server: Server,
@@ -31,8 +31,13 @@ pub(super) struct Shared {
     pub(super) stop: Stop,
     /// Opens when the closure of `run` has returned or panicked.
     pub(super) closure_ended: Latch,
+    /// Opens when a `serve` on the thread of that closure has returned.
+    pub(super) closure_has_served: Latch,
+    closure_thread: ThreadId,
+    pub(super) has_failed: AtomicBool,
+    /// Why the stop has given up. If that has only cut its goodbye short, it is no failure.
+    pub(super) cause_of_timeout: Mutex<Option<String>>,
     pub(super) log: Log,
-    pub(super) backlog_log: BacklogLog,
     pub(super) refusal_lines: Throttle,
     pub(super) skip_lines: Throttle,
     failure_lines: Throttle,
@@ -48,15 +53,17 @@ struct Failures {
 impl Shared {
     pub(super) fn new(mailbox: Mailbox, server: Server, stop: Stop, allows_returned: bool) -> Self {
         let asker = server.asker();
-        let log = Log::new(server.pid());
         Self {
             monitor: server.monitor(),
             flusher: server.flusher(),
             inbox: Inbox::new(mailbox.inbox.clone(), asker.clone()),
             tasks: Tasks::default(),
             closure_ended: Latch::default(),
-            backlog_log: BacklogLog::new(log.clone(), server.monitor(), mailbox.outbox.clone()),
-            log,
+            closure_has_served: Latch::default(),
+            closure_thread: thread::current().id(),
+            has_failed: AtomicBool::new(false),
+            cause_of_timeout: Mutex::default(),
+            log: Log::new(server.pid()),
             refusal_lines: Throttle::default(),
             skip_lines: Throttle::default(),
             failure_lines: Throttle::default(),
@@ -92,16 +99,23 @@ impl Shared {
             Some(_) => failures.further += 1,
         }
         drop(failures);
+        self.has_failed.store(true, Ordering::SeqCst);
         self.stop.request();
         if let Some(line) = line {
             self.log.warn(&line);
         }
     }
 
-    /// Ends the drained server, and returns the result of `run`.
+    /// Records that a `serve` has returned on this thread.
+    pub(super) fn note_served(&self) {
+        if thread::current().id() == self.closure_thread {
+            self.closure_has_served.open();
+        }
+    }
+
+    /// Joins the server, and returns the result of `run`.
     pub(super) fn shut_down(self) -> Result<(), ServiceError> {
-        self.inbox.abandon();
-        let ending = self.server.shutdown_noting_delay(|| self.backlog_log.poll(0));
+        let ending = self.server.shutdown();
 
         let failures = mem::take(&mut *self.failures.lock());
         let mut parts = Vec::new();
@@ -131,9 +145,11 @@ impl Shared {
         if parts.is_empty() {
             return Ok(());
         }
+        parts.extend(self.cause_of_timeout.lock().take());
         report.losses.extend(inbox_loss);
         self.stop.has_failed.store(true, Ordering::SeqCst);
         let unread = mem::take(&mut *self.inbox.unread.lock());
-        Err(ServiceError { cause, report: Some(report), unread, text: parts.join("; ") })
+        let failed = self.inbox.failed.lock().drain(..).filter(Envelope::is_ordinary).collect();
+        Err(ServiceError { cause, report: Some(report), failed, unread, text: parts.join("; ") })
     }
 }

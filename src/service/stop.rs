@@ -37,8 +37,8 @@ impl Stop {
     /// - Ctrl-C exits at once, with 130, if it comes at least a second after the first signal. That
     ///   loses the inbox as a crash does. Other signals after the first are ignored, because wrappers
     ///   such as `timeout` and `npm start` repeat them.
-    /// - A service with this stop exits the process if your code outlasts the
-    ///   [deadline](crate::Service::stop_timeout) of its stop.
+    /// - A service with this stop exits the process if its stop has
+    ///   [given up](crate::Service#progress), and your code still runs.
     ///
     /// In a container, call it before a slow setup, because process 1 misses the signals that it
     /// does not handle yet. After a signal during the setup, the service does not start.

@@ -12,14 +12,14 @@ use crate::sync::Mutex;
 /// A part of the application's code, and the call that has passed it to the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Task {
-    role: Role,
+    kind: TaskKind,
     place: &'static Location<'static>,
 }
 
 /// The log names stuck tasks in this order. The closure is last, because it often only waits for
 /// another task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Role {
+pub(super) enum TaskKind {
     /// A loop of `serve`.
     Handler,
     /// A thread of `spawn` or `every`.
@@ -32,23 +32,23 @@ pub(super) enum Role {
 
 impl Task {
     #[track_caller]
-    pub(super) fn of_caller(role: Role) -> Self {
-        Self { role, place: Location::caller() }
+    pub(super) fn of_caller(kind: TaskKind) -> Self {
+        Self { kind, place: Location::caller() }
     }
 
-    pub(super) fn with_role(self, role: Role) -> Self {
-        Self { role, ..self }
+    pub(super) fn with_kind(self, kind: TaskKind) -> Self {
+        Self { kind, ..self }
     }
 }
 
 impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = match self.role {
-            Role::Closure => "the closure of `run`",
-            Role::Handler => "the handler",
-            Role::Thread => "the thread",
-            Role::Events => "the reader of events",
-            Role::BeforeDrain => "`before_drain`",
+        let name = match self.kind {
+            TaskKind::Closure => "the closure of `run`",
+            TaskKind::Handler => "the handler",
+            TaskKind::Thread => "the thread",
+            TaskKind::Events => "the reader of events",
+            TaskKind::BeforeDrain => "`before_drain`",
         };
         write!(f, "{name} at {}:{}", self.place.file(), self.place.line())
     }
@@ -81,6 +81,15 @@ impl Tasks {
         self.running.lock()
     }
 
+    /// Names all running tasks, because any of them may hold a lock for which the others wait.
+    pub(super) fn blockers(&self) -> Option<String> {
+        let mut tasks = self.running().0.clone();
+        tasks.sort();
+        let mut names: Vec<String> = tasks.iter().map(Task::to_string).collect();
+        names.dedup();
+        (!names.is_empty()).then(|| names.join(" and "))
+    }
+
     /// Waits for at most `timeout` until a condition is met, and returns whether it is.
     pub(super) fn wait(&self, timeout: Duration, is_met: impl Fn(&Running) -> bool) -> bool {
         let waited = self.changed.wait_timeout_while(self.running(), timeout, |now| !is_met(now));
@@ -98,16 +107,7 @@ impl Running {
         self.0.is_empty()
     }
 
-    pub(super) fn has(&self, role: Role) -> bool {
-        self.0.iter().any(|task| task.role == role)
-    }
-
-    /// Names all of these tasks, because any of them may hold a lock for which the others wait.
-    pub(super) fn blockers(&self) -> String {
-        let mut tasks = self.0.clone();
-        tasks.sort();
-        let mut names: Vec<String> = tasks.iter().map(Task::to_string).collect();
-        names.dedup();
-        names.join(" and ")
+    pub(super) fn has(&self, kind: TaskKind) -> bool {
+        self.0.iter().any(|task| task.kind == kind)
     }
 }

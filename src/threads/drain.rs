@@ -1,116 +1,84 @@
-//! The deadline of a drain, and the progress that moves it.
+//! The deadline of a drain, and what a draining server waits for.
 //!
-//! `Server::drain` has a fixed deadline. By default, a `Service` instead sends [`Renewal`]s, and
-//! the timeout then begins anew at each progress:
-//!
-//! | progress | seen by | why it is finite |
-//! |---|---|---|
-//! | a message leaves the inbox | the service | nothing more enters the inbox |
-//! | a delivery that the application waits for, while messages remain to be handled | the output thread | [`Drain::counts_sends_until`] |
-//! | a delivery of the last ordinary messages, while the inbox still drains | the output thread | the outboxes are closed |
-//!
-//! A *delivery* is a message that enters a peer's inbox. A fragment is none, because each new
-//! process of a peer in a crash loop would acknowledge it again.
+//! `Server::drain` has a fixed deadline. By default, the drain of a `Service` has none: the service
+//! keeps [asking](super::request::Request::Watch) for the server's [`Waits`], and sets a deadline
+//! only when it gives up.
 
 use std::time::Duration;
 
-use crossbeam_channel::{Sender, TrySendError};
+use crossbeam_channel::Sender;
 
-use crate::link::Outgoing;
+use crate::id::{IncarnationNumber, Pid};
 use crate::message::Envelope;
 use crate::threads::clock::FOREVER;
 use crate::time::Time;
 
-/// A call of `Server::drain`, which gives the rest of the server's life a deadline.
+/// How long outboxes and calls wait in each absence of a peer, during a drain without a fixed
+/// deadline. That covers a quick restart, and lets a whole cluster stop within 10 s.
+pub(super) const TIME_TO_RETURN: Duration = Duration::from_secs(2);
+
+/// A drain, which bounds the rest of the server's life.
 pub(super) struct Drain {
     pub(super) times_out_at: Time,
     /// Whether the deadline has come before the application ended the server, which therefore shuts
     /// down by itself.
     pub(super) has_timed_out: bool,
-    /// Until when an outbox or a call may wait for a peer that is away. The application needs the
-    /// rest of the timeout to handle its inbox. Progress does not move this time, or each message
-    /// in the inbox could wait for a dead peer anew.
+    /// Whether the drain has had its deadline from the beginning.
+    pub(super) is_fixed: bool,
+    /// Until when to wait for a peer that is away already. A fixed drain waits for no peer beyond
+    /// this time, because the application needs the rest of the timeout to handle its inbox.
     pub(super) lingers_until: Time,
-    /// Whether the server has begun to stop, and its inbox still drains.
-    pub(super) is_prolonged: bool,
-    /// The latest renewal, or `None` while the deadline is fixed.
-    renewal: Option<Renewal>,
-    /// One timeout after the inbox last shrank. While the application runs, only the deliveries of
-    /// messages that were queued by then are progress, because a thread may send without end.
-    counts_sends_until: Time,
     /// An unused outbox. A worker may drop the mailbox when its inbox ends, and that must not tell
     /// the peers that this server has finished.
     _placeholder: Sender<Envelope>,
 }
 
-/// Tells a drain that it may go on for as long as it makes progress. A service sends one as its
-/// drain begins, and another whenever its inbox has shrunk.
-#[derive(Debug)]
-pub(crate) struct Renewal {
-    /// How long the drain may go on after each progress.
-    pub(crate) timeout: Duration,
-    /// How long ago the stop began, or the inbox last shrank.
-    pub(crate) age: Duration,
-    /// Signals the deliveries that are progress while the application runs. The service
-    /// disconnects this channel once no message remains to be handled, and then none is.
-    pub(crate) deliveries: Sender<()>,
+/// The peers that a draining server waits for.
+#[derive(Debug, Default)]
+pub(crate) struct Waits {
+    pub(crate) holdups: Vec<Holdup>,
+    /// A peer for which a call has waited in vain during the drain, and which has not answered since.
+    pub(crate) missed: Option<Pid>,
+    /// The peers that open calls wait for, in words.
+    pub(crate) called: Option<String>,
+}
+
+/// A peer that has held up an outbox, a flush or the last messages, and has taken no message since.
+///
+/// A flush or an outbox that gives up does not end the holdup, because the application may be about
+/// to try again. Nor does a fragment, because each process in a crash loop would acknowledge it anew.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Holdup {
+    pub(crate) peer: Pid,
+    /// The peer's process at the beginning of the holdup.
+    pub(crate) process: Option<IncarnationNumber>,
+    pub(crate) lasted: Duration,
+    /// Whether that process is still up, if only to drain or to shut down. Its successor does not
+    /// count, because a healthy one has an empty inbox, and takes a message at once.
+    pub(crate) is_up: bool,
 }
 
 impl Drain {
-    pub(super) fn start(timeout: Duration, placeholder: Sender<Envelope>, now: Time) -> Self {
-        let timeout = timeout.min(FOREVER);
+    pub(super) fn start(fixed: Option<Duration>, placeholder: Sender<Envelope>, now: Time) -> Self {
+        let timeout = fixed.unwrap_or(FOREVER).min(FOREVER);
         Self {
             times_out_at: now + timeout,
             has_timed_out: false,
-            lingers_until: now + timeout / 4,
-            is_prolonged: false,
-            renewal: None,
-            counts_sends_until: now,
+            is_fixed: fixed.is_some(),
+            lingers_until: now + if fixed.is_some() { timeout / 4 } else { TIME_TO_RETURN },
             _placeholder: placeholder,
         }
     }
 
-    pub(super) fn renew(&mut self, renewal: Renewal, now: Time) {
-        self.counts_sends_until = now + renewal.timeout.saturating_sub(renewal.age);
-        self.postpone(self.counts_sends_until);
-        self.renewal = Some(renewal);
-    }
-
-    /// Handles a delivery to the peer of `link`. `is_awaited` says whether the application waits for
-    /// that peer, in a `send` or a `flush`.
-    pub(super) fn handle_delivery(
-        &mut self,
-        link: &Outgoing,
-        is_awaited: impl FnOnce() -> bool,
-        now: Time,
-    ) {
-        let Some(Renewal { timeout, deliveries, .. }) = &self.renewal else { return };
-        if self.is_prolonged {
-            if !link.streams().has_unacknowledged_ordinary() {
-                return;
-            }
-        } else {
-            let counts = link.streams().oldest().is_some_and(|at| at <= self.counts_sends_until);
-            if !counts || !is_awaited() {
-                return;
-            }
-            if deliveries.try_send(()) == Err(TrySendError::Disconnected(())) {
-                return;
-            }
-        }
-        self.postpone(now + *timeout);
-    }
-
-    fn postpone(&mut self, deadline: Time) {
-        if !self.has_timed_out {
-            self.times_out_at = self.times_out_at.max(deadline);
-        }
+    /// Returns until when an outbox may wait for a peer that has been away or stopping `since` then.
+    pub(super) fn outbox_waits_until(&self, since: Time) -> Time {
+        let time_to_return = if self.is_fixed { Duration::ZERO } else { TIME_TO_RETURN };
+        self.lingers_until.max(since + time_to_return)
     }
 
     /// Extends the timeout by `pause`, in which the application was suspended too.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.times_out_at += pause;
         self.lingers_until += pause;
-        self.counts_sends_until += pause;
     }
 }

@@ -32,7 +32,7 @@ table! {
         handles_its_whole_inbox_before_it_stops,
         fails_if_its_handler_panics,
         #[ignore = "slow; `.ci/nightly` runs it"]
-        fails_its_stop_if_its_handler_hangs,
+        waits_for_a_handler_that_hangs,
         #[cfg(target_os = "linux")]
         loses_no_message_if_its_start_lacks_threads,
         does_not_quit_at_the_first_ctrl_c,

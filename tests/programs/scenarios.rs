@@ -67,9 +67,25 @@ pub fn loses_no_input_while_its_peer_restarts(program: Program) {
 pub fn stops_beside_a_peer_that_never_reads(program: Program) {
     let site = Site::of(&[1, 2]);
     let peer = Peer::start_stuck(&site);
-    let running = program.start(&site);
+    let mut running = program.start(&site);
     peer.deliver([printed_message()]);
+    if program == Program::Producer {
+        running.feed_until_stalled(flood());
+        return fail_stop_once_its_stuck_peer_dies(
+            running,
+            peer,
+            "stopped before the end of the input",
+        );
+    }
     stop_beside_an_unresponsive_peer(program, running);
+}
+
+/// The stop would wait a minute for a peer that is up, so this kills the peer once 8 s are over.
+fn fail_stop_once_its_stuck_peer_dies(running: Running, peer: Peer, reason: &str) {
+    running.process.signal(Signal::TERM);
+    running.process.stderr.until("is still stopping");
+    peer.server.abort();
+    running.assert_stop_fails(reason);
 }
 
 pub fn stops_beside_a_dead_peer(program: Program) {
@@ -100,12 +116,12 @@ fn stop_beside_an_unresponsive_peer(program: Program, mut running: Running) {
 
 pub fn fails_its_stop_if_its_last_line_is_undelivered(program: Program) {
     let site = Site::of(&[1, 2]);
-    let _peer = Peer::start_stuck(&site);
+    let peer = Peer::start_stuck(&site);
     let mut running = program.start(&site);
     running.write("the last line\n");
     running.end_input();
     running.process.stderr.until("has acknowledged nothing");
-    running.assert_stop_fails("peer 1 has not acknowledged 1 message");
+    fail_stop_once_its_stuck_peer_dies(running, peer, "peer 1 has not acknowledged 1 message");
 }
 
 pub fn handles_its_whole_inbox_before_it_stops(program: Program) {
@@ -135,12 +151,16 @@ pub fn fails_if_its_handler_panics(program: Program) {
     assert!(finished.text().contains("panicked"), "{finished:?}");
 }
 
-pub fn fails_its_stop_if_its_handler_hangs(program: Program) {
+pub fn waits_for_a_handler_that_hangs(program: Program) {
     let site = Site::of(&[1, 2]);
     let peer = Peer::start(&site);
     let (running, _output) = start_with_blocked_output(program, &site);
     peer.deliver([printed_message()]);
-    running.assert_stop_fails("stuck in the handler at examples/service.rs:");
+    running.process.signal(Signal::TERM);
+    running.process.stderr.until("is still stopping");
+    running.process.stderr.until("stopping; waits for the handler at examples/service.rs:");
+    running.process.signal(Signal::INT);
+    running.assert_exits_with(130);
 }
 
 /// The server starts last, so a process that lacks threads has accepted no message.
@@ -239,8 +259,9 @@ pub fn ignores_a_second_sigterm(program: Program) {
     let peer = Peer::start_stuck(&site);
     let (mut running, output) = start_with_blocked_output(program, &site);
     signal_twice(program, &mut running, &peer, Signal::TERM);
-    // The program lives long enough to fail by itself, at its closed output or its stuck peer.
+    // The program lives long enough to fail by itself, at its closed output or its dead peer.
     drop(output);
+    peer.server.abort();
     running.assert_exits_with(program.failure_code());
 }
 

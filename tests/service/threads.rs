@@ -1,7 +1,7 @@
 //! Services on threads of the test, over the network of the feature `testing`.
 
-mod backlogs;
 mod json;
+mod long_stops;
 
 use std::sync::{Arc, Barrier, Mutex};
 use std::thread::{self, JoinHandle};

@@ -20,8 +20,8 @@ use crate::stats::{PeerStats, Stats};
 use crate::tests::fixtures::{self, VirtualClock, process};
 use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::tests::sim::runner::capture_warnings;
-use crate::threads::drain::Renewal;
 use crate::threads::ending::Ending;
+use crate::threads::flush::FlushRequest;
 use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
 use crate::threads::request::Request;
@@ -72,7 +72,7 @@ pub(super) struct Server {
     /// Whether the process is dead, or has ended.
     pub(super) is_gone: bool,
     outboxes: Arc<Outboxes>,
-    requests: Sender<Request>,
+    pub(super) requests: Sender<Request>,
     shared: Shared,
     clock: VirtualClock,
     input: Input,
@@ -142,6 +142,12 @@ impl Server {
         results
     }
 
+    /// Starts a flush whose result nobody awaits.
+    pub(super) fn flush(&self, pid: Pid, timeout: Duration) {
+        let (result, _) = bounded(1);
+        self.requests.send(Request::Flush(FlushRequest { pid, timeout, result })).unwrap();
+    }
+
     pub(super) fn end(&mut self, ending: Ending) {
         if ending == Ending::Leave {
             // Replacing the outbox drops it, which wakes the output thread.
@@ -153,14 +159,10 @@ impl Server {
         }
     }
 
-    pub(super) fn drain(&mut self, timeout: Duration) {
+    pub(super) fn drain(&mut self, timeout: Option<Duration>) {
         let placeholder = self.outboxes.open_placeholder();
         let (done, _) = bounded(0);
         self.requests.send(Request::Drain { timeout, placeholder, done }).unwrap();
-    }
-
-    pub(super) fn renew_drain(&self, renewal: Renewal) {
-        self.requests.send(Request::RenewDrain(renewal)).unwrap();
     }
 
     /// Closes the sockets of a process that is dead or has ended.

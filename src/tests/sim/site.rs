@@ -9,9 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::server::{Server, options};
+use super::supervisor::Supervisor;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::conclusion::Conclusion;
+use crate::service::watchdog::Work;
 use crate::tests::fixtures::{ms, process};
 use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
@@ -33,6 +35,8 @@ pub(super) struct Site {
     running: BTreeMap<Pid, Running>,
     /// What the last process of each server has learned as it ended.
     conclusions: BTreeMap<Pid, Conclusion>,
+    /// Why the stop of each server has given up.
+    pub(super) causes: BTreeMap<Pid, String>,
     processes: u64,
 }
 
@@ -40,6 +44,7 @@ struct Running {
     server: Server,
     has_drained: bool,
     ending: Option<Ending>,
+    supervisor: Option<Supervisor>,
 }
 
 impl Site {
@@ -56,6 +61,7 @@ impl Site {
             network: Network::new(0),
             running: BTreeMap::new(),
             conclusions: BTreeMap::new(),
+            causes: BTreeMap::new(),
             processes: 0,
         };
         for pid in site.pids.clone() {
@@ -71,7 +77,8 @@ impl Site {
         let mut options = ServerOptions { incarnation, ..options(pid, &self.pids) };
         (self.adjust)(&mut options);
         let server = Server::start(options, &mut self.network, self.now);
-        self.running.insert(pid, Running { server, has_drained: false, ending: None });
+        self.running
+            .insert(pid, Running { server, has_drained: false, ending: None, supervisor: None });
     }
 
     pub(super) fn runs(&self, pid: Pid) -> bool {
@@ -107,7 +114,16 @@ impl Site {
 
     pub(super) fn drain(&mut self, pid: Pid, timeout: Duration) {
         self.running(pid).has_drained = true;
-        self.server(pid).drain(timeout);
+        self.server(pid).drain(Some(timeout));
+    }
+
+    /// Begins the default stop of a service.
+    pub(super) fn drain_as_service(&mut self, pid: Pid) {
+        let now = self.now;
+        let running = self.running(pid);
+        running.has_drained = true;
+        running.server.drain(None);
+        running.supervisor = Some(Supervisor::new(running.server.requests.clone(), now));
     }
 
     pub(super) fn end(&mut self, pid: Pid, ending: Ending) {
@@ -121,7 +137,7 @@ impl Site {
         pid: Pid,
         mut programs: impl FnMut(&mut Self),
     ) -> Conclusion {
-        let deadline = self.now + Duration::from_secs(120);
+        let deadline = self.now + Duration::from_secs(600);
         while self.runs(pid) {
             assert!(self.now < deadline, "server {pid} does not end");
             self.run_for(STEP, &mut programs);
@@ -163,14 +179,27 @@ impl Site {
             running.server.run_input(now);
             running.server.run_output(&mut self.network, |_| false, now);
             if running.server.is_gone {
-                let Running { server, has_drained, ending } = running;
+                let Running { server, has_drained, ending, .. } = running;
                 let ending = ending.unwrap_or(Ending::Shutdown);
                 let conclusion = server.conclude(ending, has_drained, &mut self.network, now);
                 self.conclusions.insert(pid, conclusion);
             } else {
+                if let Some(cause) = running.supervise(now) {
+                    self.causes.insert(pid, cause);
+                }
                 self.running.insert(pid, running);
             }
         }
+    }
+}
+
+impl Running {
+    /// Returns the cause if the stop gives up now.
+    fn supervise(&mut self, now: Time) -> Option<String> {
+        let unhandled = self.server.mailbox.inbox.len();
+        let work = Work { unhandled, has_ended: self.ending.is_some(), ..Work::default() };
+        let (cause, _) = self.supervisor.as_mut()?.poll(work, now)?;
+        Some(cause)
     }
 }
 

@@ -254,9 +254,7 @@ impl World {
             Fault::DropInbox => process.drop_inbox(&mut self.audit, self.now),
             Fault::Leave => process.leave(&mut self.audit),
             Fault::Finish => process.end_server(Ending::Finish, self.now),
-            Fault::Drain if process.id.is_multiple_of(2) => {
-                process.drain_as_service(until - self.now, self.now);
-            }
+            Fault::Drain if process.id.is_multiple_of(2) => process.drain_as_service(self.now),
             Fault::Drain => process.drain(until - self.now, self.now),
             Fault::DropServer => process.end_server(Ending::Drop, self.now),
             Fault::Panic => process.end_server(Ending::Panic, self.now),

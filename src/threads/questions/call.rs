@@ -13,6 +13,7 @@ use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, Role};
 use crate::no_answer::NoAnswer;
 use crate::threads::clock::FOREVER;
+use crate::threads::drain::TIME_TO_RETURN;
 use crate::time::Time;
 
 pub(crate) type CallResult = Result<Envelope, NoAnswer>;
@@ -164,6 +165,12 @@ impl Route {
     fn waits_for(&self, pid: Pid, peers: &Peers) -> bool {
         let Some(peer) = peers.get(&pid) else { return false };
         self.skipped(pid, peer).is_none_or(|skipped| skipped.error.is_none())
+    }
+
+    /// Returns `false` if a drain has waited long enough for all candidates.
+    pub(super) fn expects_candidate(&self, peers: &Peers) -> bool {
+        let mut awaited = self.candidates.iter().filter(|pid| self.waits_for(**pid, peers));
+        awaited.any(|pid| peers.get(pid).is_some_and(|peer| peer.absent_for < TIME_TO_RETURN))
     }
 
     /// Returns the error for a call without a target, unless a candidate is worth waiting for.

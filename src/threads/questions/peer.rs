@@ -2,6 +2,7 @@
 //! that are open.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crossbeam_channel::Sender;
 use rustc_hash::FxHashMap;
@@ -42,6 +43,9 @@ pub(super) struct Peer {
     /// A process that has closed its inbox or left for good, unless one has come up since. No
     /// successor is expected, so the calls up to this serial number do not wait for one.
     pub(super) last_process: Option<(Incarnation, u64)>,
+    /// How long a drain without a fixed deadline has gone on since the peer was last ready, and not
+    /// missed.
+    pub(super) absent_for: Duration,
     pub(super) in_flight: InFlight,
 }
 
@@ -103,14 +107,14 @@ pub(super) struct InFlight {
 
 /// How many questions each peer may have open.
 #[derive(Clone, Copy)]
-pub(super) struct Capacity {
+pub(super) struct QuestionLimits {
     /// For the questions of sets.
     pub(super) max_in_flight: usize,
     /// For all questions that have not left yet.
     pub(super) outbox: usize,
 }
 
-impl Capacity {
+impl QuestionLimits {
     pub(super) fn admits(self, peers: &Peers, pid: Pid, call: Priority) -> bool {
         let Some(Peer { in_flight, .. }) = peers.get(&pid) else { return false };
         // A question stays in the outbox even if its call has ended.

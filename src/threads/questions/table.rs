@@ -9,6 +9,7 @@ pub(super) mod inspect;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::time::Duration;
 
 use crossbeam_channel::Sender;
 
@@ -18,13 +19,14 @@ use super::backlog::Backlog;
 use super::call::{Attempt, Call, CallResult, OnAbsence, OnResult};
 use super::deadline::QuestionId;
 use super::id::{CallId, Priority, SetId};
-use super::peer::{Admitted, Capacity, Peer, Peers, Status};
+use super::peer::{Admitted, Peer, Peers, QuestionLimits, Status};
 use super::refusal::{self, Meaning};
 use crate::diagnosis::Diagnosis;
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
 use crate::message::{Delivery, Envelope, Recipient};
 use crate::no_answer::NoAnswer;
+use crate::threads::drain::TIME_TO_RETURN;
 use crate::threads::request::Request;
 use crate::time::Time;
 
@@ -78,12 +80,15 @@ pub(crate) struct Table {
     /// The largest question that this server sends, in bytes.
     max_message: u32,
     work_budget: usize,
-    capacity: Capacity,
+    limits: QuestionLimits,
     calls: BTreeMap<CallId, Box<Call>>,
     peers: Peers,
     backlog: Backlog,
-    /// `false` once a drain leaves no time to wait for a peer.
+    /// `false` once a fixed drain leaves no time to wait for a peer.
     waits_for_peers: bool,
+    /// The peers for which a call has waited in vain, and which have not answered since. `None`
+    /// until the first [`watch`](Self::watch).
+    missed: Option<BTreeSet<Pid>>,
     /// The sets whose results the application still wants.
     sets: BTreeSet<SetId>,
     /// When the calls of those sets time out.
@@ -115,16 +120,18 @@ impl Table {
         requests: Sender<Request>,
         open_outbox: impl Fn(Pid) -> Sender<Envelope> + Send + 'static,
     ) -> Self {
+        // Nobody blocks in the outbox, so it needs space for at least one question.
+        let outbox = outbox_capacity.clamp(1, max_in_flight);
         Self {
             own,
             max_message,
             work_budget,
-            // Nobody blocks in the outbox, so it needs space for at least one question.
-            capacity: Capacity { max_in_flight, outbox: outbox_capacity.clamp(1, max_in_flight) },
+            limits: QuestionLimits { max_in_flight, outbox },
             calls: BTreeMap::new(),
             peers: peers.iter().map(|pid| (*pid, Peer::default())).collect(),
             backlog: Backlog::default(),
             waits_for_peers: true,
+            missed: None,
             sets: BTreeSet::new(),
             timeouts: BTreeSet::new(),
             alarm: Time::NEVER,
@@ -420,12 +427,31 @@ impl Table {
         }
     }
 
-    /// Returns the peers that calls are waiting for, either for an answer or for capacity.
-    pub(crate) fn awaited_peers(&self) -> impl Iterator<Item = Pid> {
-        let is_awaited = |(pid, peer): &(&Pid, &Peer)| {
-            !peer.in_flight.is_empty() || self.backlog.first_blocked(**pid).is_some()
-        };
-        self.peers.iter().filter(is_awaited).map(|(pid, _)| *pid)
+    /// Lets another `step` of a drain without a fixed deadline pass, in which calls wait only briefly
+    /// for an absent peer. Returns a peer that is missed.
+    pub(crate) fn watch(&mut self, step: Duration) -> Option<Pid> {
+        let missed = self.missed.get_or_insert_default();
+        for (pid, peer) in &mut self.peers {
+            // Only an answer ends the absence of a missed peer. Otherwise each message in the inbox
+            // could wait anew for a peer that crashes at every question.
+            let is_present = peer.ready_process().is_some() && !missed.contains(pid);
+            let before = peer.absent_for;
+            peer.absent_for = if is_present { Duration::ZERO } else { before + step };
+            if before < TIME_TO_RETURN && peer.absent_for >= TIME_TO_RETURN {
+                self.backlog.wake_all();
+            }
+        }
+        missed.first().copied()
+    }
+
+    /// Names the peers that calls are waiting for, as in "peer 3 and peer 4".
+    pub(crate) fn awaited_peers(&self) -> Option<String> {
+        let heads = self.backlog.parked.keys().take(self.work_budget);
+        let wanted =
+            heads.filter_map(|head| self.calls.get(&head.call())?.awaited_peer(&self.peers));
+        let asked = self.peers.iter().filter(|(_, peer)| !peer.in_flight.is_empty());
+        let pids: BTreeSet<Pid> = wanted.chain(asked.map(|(pid, _)| *pid)).collect();
+        pids.iter().map(|pid| format!("peer {pid}")).reduce(|all, next| format!("{all} and {next}"))
     }
 
     /// Fails all open calls, and all later ones. Only the first cause counts.
@@ -452,7 +478,7 @@ impl Table {
             return;
         }
         for _ in 0..self.work_budget {
-            let has_capacity = |pid, head| self.capacity.admits(&self.peers, pid, head);
+            let has_capacity = |pid, head| self.limits.admits(&self.peers, pid, head);
             let Some(head) = self.backlog.next(has_capacity) else { return };
             self.route(head);
         }
@@ -475,14 +501,14 @@ impl Table {
     /// Returns whether a peer has capacity for a call, and no earlier call waits for that.
     fn may_send(&self, pid: Pid, call: Priority) -> bool {
         self.backlog.first_blocked(pid).is_none_or(|first| call <= first)
-            && self.capacity.admits(&self.peers, pid, call)
+            && self.limits.admits(&self.peers, pid, call)
     }
 
     /// Returns the error for a call without a target, unless it should wait for one.
     fn reason_not_to_wait(&self, id: CallId, call: &Call) -> Option<NoAnswer> {
         let error = call.route.error(id, self.own, &self.peers);
         let waits = match call.route.on_absence {
-            OnAbsence::Wait => true,
+            OnAbsence::Wait => call.route.expects_candidate(&self.peers),
             OnAbsence::Fail => call.route.is_connecting(&self.peers),
         };
         if error.is_some() || waits && self.waits_for_peers {
@@ -594,6 +620,17 @@ impl Table {
         if let Some(Err(error)) = &mut result {
             error
                 .diagnose(|pid| Some(Diagnosis::new(pid, call.route.condition(pid, &self.peers)?)));
+        }
+        if let (Some(missed), Some(result)) = (&mut self.missed, &result) {
+            // With `fail_fast`, the caller expects peers to be gone.
+            let has_waited = call.route.on_absence == OnAbsence::Wait;
+            match *result {
+                Ok(ref answer) => _ = missed.remove(&answer.from),
+                Err(NoAnswer::Refused { pid, .. }) => _ = missed.remove(&pid),
+                Err(NoAnswer::TimedOut { pid, .. }) => _ = missed.insert(pid),
+                Err(NoAnswer::PeerGone { pid, .. }) if has_waited => _ = missed.insert(pid),
+                Err(_) => {}
+            }
         }
         self.ended.push((call, result));
     }

@@ -9,8 +9,8 @@ use super::asking::Asking;
 use super::books::Books;
 use super::flushing::Flushing;
 use super::recipe::Program;
-use super::renewing::Renewing;
 use super::steady::Source;
+use super::supervision::Supervision;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Mailbox;
@@ -49,7 +49,7 @@ pub(crate) struct Application {
     /// How and when the application has ended the server, other than by dropping its outboxes.
     pub(super) ended: Option<(Ending, Time)>,
     pub(super) drain: Option<Draining>,
-    pub(super) renewing: Option<Renewing>,
+    pub(super) supervision: Option<Supervision>,
     /// Whether the service has stopped creating work and calls of its own.
     pub(crate) is_quiet: bool,
     /// What the worker of a service is doing.
@@ -76,13 +76,20 @@ pub(crate) struct Application {
 #[derive(Clone, Copy)]
 pub(super) struct Draining {
     pub(super) called_at: Time,
-    /// When the application last gave the drain a new timeout, or else `called_at`.
-    pub(super) renewed_at: Time,
-    pub(super) timeout: Duration,
+    /// For how long calls must still wait for a peer that is away.
+    pub(super) lingers_for: Duration,
+    /// `None` until the supervisor of a service gives up.
+    pub(super) deadline: Option<Deadline>,
     /// Whether the call came in time to keep the server from finishing.
     pub(super) holds_outbox: bool,
     /// Whether the call came before the application ended the server.
     pub(super) precedes_ending: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Deadline {
+    pub(super) set_at: Time,
+    pub(super) timeout: Duration,
 }
 
 /// The next step in handling an envelope, for which the worker of a service may have to wait.

@@ -3,14 +3,16 @@
 //! Each promise is a check of its own, and none of them knows how the server chooses its wait. The
 //! audit says what a peer lacks, and the simulation keeps its own times, which leave out pauses.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ending::LAST_FRAMES;
 use super::state::Process;
-use crate::link::{Availability, Outgoing};
+use crate::id::IncarnationNumber;
+use crate::link::{Availability, LingerStage, Outgoing};
 use crate::tests::sim::audit::Awaited;
 use crate::tests::sim::context::Context;
-use crate::tests::sim::plan::{HEARTBEAT, LINGER};
+use crate::tests::sim::plan::{HEARTBEAT, LINGER, TIME_TO_STOP};
 use crate::threads::ending::Ending;
 use crate::threads::output::{Acknowledged, Output};
 use crate::time::Time;
@@ -30,12 +32,16 @@ pub(super) struct PeerWaits {
     /// The earliest time at which its last acknowledgement of a message can have arrived.
     acknowledged_at: Time,
     /// How long the peer has blocked an outbox while it could not receive, since it last stayed for
-    /// the linger time.
+    /// the linger time. This leaves out the exits that may take any time.
     pub(super) lingered: Duration,
-    /// Whether a process of the peer has drained since then.
-    pub(super) has_drained: bool,
     /// The time of the last turn, if that left an outbox blocked in this way.
     lingered_at: Option<Time>,
+    /// For each process of the peer since then, how long such an exit has blocked an outbox.
+    exits: BTreeMap<IncarnationNumber, Duration>,
+    /// The process that was in such an exit at the last turn, if any was.
+    exiting: Option<IncarnationNumber>,
+    /// The time of the last turn in or just after such an exit.
+    pub(super) exited_at: Time,
 }
 
 /// Keeps the time since which a condition has held.
@@ -55,15 +61,26 @@ impl Process {
             let added_at = self.link(pid).added_at;
             let waits = self.waits.entry(pid).or_default();
             if let Some(at) = waits.lingered_at.filter(|at| *at >= self.paused_until) {
-                waits.lingered += now - at;
+                match waits.exiting {
+                    Some(process) => *waits.exits.entry(process).or_default() += now - at,
+                    None => waits.lingered += now - at,
+                }
             }
             let has_stayed =
                 waits.present_since.is_some_and(|at| now + STATUS_DELAY >= at + LINGER);
             if has_stayed || now < added_at + STATUS_DELAY {
                 waits.lingered = Duration::ZERO;
-                waits.has_drained = false;
+                waits.exits.clear();
             }
-            waits.has_drained |= peer.has_begun_drain();
+            // A drained process may take any time to exit, unless its predecessors have used that up.
+            let earlier = waits.exits.iter().filter(|(it, _)| Some(**it) != peer.process());
+            let may_take_long = peer.has_begun_drain()
+                && peer.linger_stage(own_time) == LingerStage::Stopping
+                && earlier.map(|(_, time)| *time).sum::<Duration>() <= TIME_TO_STOP;
+            if may_take_long || waits.exiting.is_some() {
+                waits.exited_at = now;
+            }
+            waits.exiting = peer.process().filter(|_| may_take_long);
             let availability = peer.availability(own_time);
             let receives = matches!(availability, Availability::Receiving | Availability::Awaited);
             let is_present = receives && !link.is_peer_unreached_since_start();

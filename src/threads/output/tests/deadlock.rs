@@ -234,7 +234,7 @@ fn a_server_that_is_stopping_does_not_warn() {
     bench.assert_quiet_for(9);
     let placeholder = bench.server.outboxes.open_placeholder();
     let (done, _) = crossbeam_channel::bounded(0);
-    bench.server.requests.send(Request::Drain { timeout: HOUR, placeholder, done }).unwrap();
+    bench.server.requests.send(Request::Drain { timeout: Some(HOUR), placeholder, done }).unwrap();
     bench.assert_quiet_for(30);
     bench.end(Ending::Finish);
     bench.assert_quiet_for(30);

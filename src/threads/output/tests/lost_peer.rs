@@ -91,7 +91,11 @@ fn after_a_drain_a_peer_has_a_diagnosis_although_it_comes_up_as_the_thread_exits
     let mut bench = Bench::new(ms(3_000));
     let placeholder = bench.server.outboxes.open_placeholder();
     let (done, _is_done) = crossbeam_channel::bounded(0);
-    bench.server.requests.send(Request::Drain { timeout: ms(30_000), placeholder, done }).unwrap();
+    bench
+        .server
+        .requests
+        .send(Request::Drain { timeout: Some(ms(30_000)), placeholder, done })
+        .unwrap();
     bench.step();
     bench.end(Ending::Finish);
     bench.hear_peer(Duration::ZERO);

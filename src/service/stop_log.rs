@@ -1,0 +1,66 @@
+//! Tells the operator that a stop has begun, and what a long one waits for.
+
+use std::time::{Duration, Instant};
+
+use crate::service::shared::Shared;
+use crate::threads::drain::Waits;
+
+/// A stop that is shorter than this logs only its beginning.
+const FIRST_LINE: Duration = Duration::from_secs(2);
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct StopLog<'a> {
+    shared: &'a Shared,
+    line_due: Instant,
+    warning_due: Option<Instant>,
+}
+
+impl<'a> StopLog<'a> {
+    /// Logs the beginning. If the stop outlasts `usual_time`, the log warns once that it may be killed.
+    pub(super) fn begin(shared: &'a Shared, usual_time: Option<Duration>) -> Self {
+        shared.log.stopping(if shared.stop.is_signalled() {
+            "stopping; press Ctrl-C to quit at once"
+        } else if shared.closure_ended.is_open() {
+            "stopping; the closure of `run` has ended"
+        } else {
+            "stopping"
+        });
+        let now = Instant::now();
+        Self { shared, line_due: now + FIRST_LINE, warning_due: usual_time.map(|time| now + time) }
+    }
+
+    /// Logs the lines that are due.
+    pub(super) fn poll(&mut self, waits: &Waits) {
+        let now = Instant::now();
+        if now >= self.line_due {
+            self.line_due = now + LINE_INTERVAL;
+            self.shared.log.stopping(&format!("stopping; {}", self.describe(waits)));
+        }
+        if self.warning_due.take_if(|due| now >= *due).is_some() {
+            self.shared.log.warn(&format!(
+                "is still stopping; {}. A kill would lose these messages and any unsaved state, so \
+                 the grace period of this process must outlast its stop",
+                self.describe(waits)
+            ));
+        }
+    }
+
+    fn describe(&self, waits: &Waits) -> String {
+        let Shared { inbox, mailbox, monitor, tasks, .. } = self.shared;
+        let abandoned = inbox.unread.lock().len();
+        let mut counts = vec![format!("{} in the inbox", inbox.len() + abandoned)];
+        if !mailbox.outbox.is_empty() {
+            counts.push(format!("{} in the outbox", mailbox.outbox.len()));
+        }
+        for peer in monitor.stats().peers {
+            // A batch counts whole until its last message has arrived.
+            let count = peer.queued + peer.in_flight;
+            if count > 0 {
+                counts.push(format!("up to {count} for peer {}", peer.pid));
+            }
+        }
+        let tasks = tasks.blockers().map_or_default(|tasks| format!("waits for {tasks}; "));
+        let calls = waits.called.as_ref().map_or_default(|it| format!("calls wait for {it}; "));
+        format!("{tasks}{calls}messages left: {}", counts.join(", "))
+    }
+}

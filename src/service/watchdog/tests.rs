@@ -1,0 +1,124 @@
+//! `tests/sim/long_stops.rs` runs the watchdog with real servers. These tests add the application's
+//! failures, its save, and fixed timeouts.
+
+use super::*;
+use crate::id::Pid;
+
+const STEP: Duration = Duration::from_millis(100);
+const HOUR: Duration = Duration::from_hours(1);
+
+const WORKING: Work = Work {
+    unhandled: 10,
+    is_handling: true,
+    is_saving: false,
+    has_ended: false,
+    has_failed: false,
+    is_signalled: false,
+};
+const FAILED: Work = Work { has_failed: true, ..WORKING };
+const SAVING: Work = Work { unhandled: 0, is_handling: false, is_saving: true, ..FAILED };
+
+fn seconds(seconds: f64) -> Duration {
+    Duration::from_secs_f64(seconds)
+}
+
+fn gives_up(after: f64, cause: &str) -> Option<(Duration, Alarm)> {
+    Some((seconds(after), Alarm::GiveUp(cause.to_owned())))
+}
+
+/// Returns the first alarm within an hour, and when it comes. `state` gets the time.
+fn run(
+    watchdog: &mut Watchdog,
+    state: impl Fn(Duration) -> (Work, Waits),
+) -> Option<(Duration, Alarm)> {
+    let mut times = (1..).map(|steps| STEP * steps).take_while(|time| *time < HOUR);
+    times.find_map(|time| {
+        let (work, waits) = state(time);
+        Some((time, watchdog.poll(STEP, work, &waits)?))
+    })
+}
+
+fn run_alone(watchdog: &mut Watchdog, work: Work) -> Option<(Duration, Alarm)> {
+    run(watchdog, |_| (work, Waits::default()))
+}
+
+/// Returns a watchdog that has seen the first step of a stop.
+fn begun(fixed_timeout: Option<Duration>, work: Work) -> Watchdog {
+    let mut watchdog = Watchdog::new(fixed_timeout);
+    assert_eq!(watchdog.poll(Duration::ZERO, work, &Waits::default()), None);
+    watchdog
+}
+
+fn given_up(fixed_timeout: Option<Duration>) -> Watchdog {
+    let mut watchdog = begun(fixed_timeout, FAILED);
+    std::assert_matches!(run_alone(&mut watchdog, FAILED), Some((_, Alarm::GiveUp(_))));
+    watchdog
+}
+
+/// Peer 3 is up, and takes a message in each `interval`.
+fn slow_reader(interval: Duration, time: Duration) -> Waits {
+    let lasted = Duration::from_nanos_u128(time.as_nanos() % interval.as_nanos());
+    let holdup = Holdup { peer: Pid::new(3), process: None, lasted, is_up: true };
+    Waits { holdups: vec![holdup], ..Waits::default() }
+}
+
+#[test]
+fn a_stop_waits_for_the_application_for_as_long_as_that_takes() {
+    assert_eq!(run_alone(&mut Watchdog::new(None), WORKING), None);
+}
+
+#[test]
+fn a_failure_leaves_eight_seconds_after_each_handled_message() {
+    let handles_each_7_s = |time: Duration| {
+        let unhandled = FAILED.unhandled.saturating_sub(time.as_secs() as usize / 7);
+        (Work { unhandled, ..FAILED }, Waits::default())
+    };
+    let alarm = run(&mut begun(None, FAILED), handles_each_7_s);
+    assert_eq!(alarm, gives_up(78.0, "nothing moved for 8 s"));
+}
+
+#[test]
+fn a_failed_service_still_gives_a_minute_to_a_peer_that_is_up() {
+    let alarm = run(&mut begun(None, FAILED), |time| (FAILED, slow_reader(HOUR, time)));
+    assert_eq!(alarm, gives_up(60.0, "peer 3 is up, but took nothing for 60 s"));
+}
+
+#[test]
+fn after_a_failure_deliveries_count_only_for_the_inbox_and_the_last_messages() {
+    let alarm = |work| run(&mut begun(None, work), |time| (work, slow_reader(seconds(5.0), time)));
+    let sends_without_end = Work { is_handling: false, ..FAILED };
+    assert_eq!(alarm(sends_without_end), gives_up(60.0, "nothing moved for 8 s"));
+    assert_eq!(alarm(Work { has_failed: false, ..sends_without_end }), None);
+    assert_eq!(alarm(Work { has_ended: true, ..sends_without_end }), None);
+    assert_eq!(alarm(FAILED), None);
+}
+
+#[test]
+fn code_that_outlasts_the_stop_is_stuck_unless_it_saves() {
+    let work = Work { is_signalled: true, ..FAILED };
+    assert_eq!(run_alone(&mut given_up(None), work), Some((seconds(1.5), Alarm::Stuck)));
+    assert_eq!(run_alone(&mut given_up(None), Work { is_signalled: true, ..SAVING }), None);
+}
+
+#[test]
+fn a_save_gets_a_minute_if_no_signal_has_come() {
+    assert_eq!(run_alone(&mut given_up(None), SAVING), Some((seconds(60.9), Alarm::Stuck)));
+}
+
+#[test]
+fn threads_get_a_second_after_the_save() {
+    let saves_for_20_s =
+        |time| (Work { is_saving: time <= seconds(20.0), ..SAVING }, Waits::default());
+    assert_eq!(run(&mut given_up(None), saves_for_20_s), Some((seconds(21.0), Alarm::Stuck)));
+}
+
+#[test]
+fn a_fixed_timeout_ignores_progress_failures_and_saves() {
+    let timeout = Some(seconds(30.0));
+    let expected = gives_up(30.0, "the `stop_timeout` is over");
+    let steady = |time| (WORKING, slow_reader(seconds(1.0), time));
+    assert_eq!(run(&mut begun(timeout, WORKING), steady), expected);
+    assert_eq!(run_alone(&mut begun(timeout, FAILED), FAILED), expected);
+    let work = Work { is_signalled: true, ..SAVING };
+    assert_eq!(run_alone(&mut given_up(timeout), work), Some((seconds(1.5), Alarm::Stuck)));
+}

@@ -1,0 +1,370 @@
+//! Tests the default stop of a service, which gives up only on what is broken.
+//!
+//! Server 2 stops. The tests of the watchdog itself cover failures and the saving of the state.
+
+use std::assert_matches;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::plan::{HEARTBEAT, LINGER, SLOW_PEER_TIMEOUT, TIME_TO_RETURN, TROUBLE_TIMEOUT};
+use super::site::{ONE, STEP, Site, THREE, TWO, kib};
+use crate::id::Pid;
+use crate::message::Envelope;
+use crate::no_answer::NoAnswer;
+use crate::report::Loss;
+use crate::server::Results;
+use crate::tests::fixtures::ms;
+use crate::threads::ending::Ending;
+
+/// Longer than any of the stop's timeouts.
+const LONG: Duration = Duration::from_secs(100);
+
+const THREE_IS_SLOW: &str = "peer 3 is up, but took nothing for 60 s";
+const THREE_IS_AWAY: &str = "peer 3 is away or keeps restarting, and took nothing for 8 s";
+
+/// Returns three servers with small inboxes and windows. Server 2 has begun to stop with these tasks.
+fn stop_with_tasks(tasks: usize) -> Site {
+    let mut site = Site::with_options(3, |options| {
+        options.inbox_capacity = if options.own == TWO { 10 } else { 1 };
+        options.limits.window = 4_000;
+    });
+    for _ in 0..tasks {
+        assert!(site.send(ONE, Envelope::to(TWO, "task")));
+    }
+    site.run_for(HEARTBEAT, |_| {});
+    site.drain_as_service(TWO);
+    site
+}
+
+fn every(interval: Duration, site: &Site) -> bool {
+    site.now.since_start().as_millis().is_multiple_of(interval.as_millis())
+}
+
+fn read_slowly(site: &mut Site, reader: Pid, interval: Duration) {
+    if every(interval, site) {
+        site.read(reader, 1);
+    }
+}
+
+fn fill_outbox(site: &mut Site) {
+    while site.send(TWO, Envelope::to(THREE, "result")) {}
+}
+
+fn restart(site: &mut Site, pid: Pid, downtime: Duration, mut programs: impl FnMut(&mut Site)) {
+    site.end(pid, Ending::Shutdown);
+    site.await_end(pid, &mut programs);
+    site.run_for(downtime, programs);
+    site.start(pid);
+}
+
+/// Checks that the stop gives up for this cause, after about this time.
+#[track_caller]
+fn assert_gives_up(site: &mut Site, cause: &str, time: Duration, programs: impl FnMut(&mut Site)) {
+    let began = site.now;
+    let conclusion = site.await_end(TWO, programs);
+    let took = site.now - began;
+    assert_eq!(site.causes.get(&TWO).map(String::as_str), Some(cause), "after {took:?}");
+    assert!((time - STEP * 10..time + HEARTBEAT * 2).contains(&took), "{took:?}");
+    assert!(conclusion.error.is_some());
+}
+
+/// Ends the application, and checks that the stop loses nothing. Returns how long that takes.
+#[track_caller]
+fn assert_succeeds(site: &mut Site, programs: impl FnMut(&mut Site)) -> Duration {
+    let began = site.now;
+    site.read(TWO, usize::MAX);
+    site.end(TWO, Ending::Shutdown);
+    assert_eq!(site.await_end(TWO, programs).error, None);
+    site.now - began
+}
+
+fn call(site: &mut Site, peer: Pid) -> Results<()> {
+    site.server(TWO).call(&[peer], Bytes::new())
+}
+
+fn answer(site: &mut Site, peer: Pid) {
+    for question in site.read(peer, usize::MAX) {
+        site.server(peer).asker.as_ref().unwrap().answer(&question, "").unwrap();
+    }
+}
+
+#[track_caller]
+fn result(results: &Results<()>) -> Result<Envelope, NoAnswer> {
+    results.try_recv().expect("the call has ended").1
+}
+
+#[test]
+fn a_stop_waits_for_its_application_although_a_dead_peer_lacks_an_optional_message() {
+    let site = &mut stop_with_tasks(1);
+    site.kill(THREE);
+    site.send(TWO, Envelope::to(THREE, "alive").or_return());
+    site.run_for(LONG, |_| {});
+    assert_succeeds(site, |_| {});
+    assert!(site.causes.is_empty());
+}
+
+#[test]
+fn a_stop_waits_for_a_call_that_takes_long() {
+    let site = &mut stop_with_tasks(1);
+    let results = call(site, THREE);
+    site.run_for(LONG, |_| {});
+    site.run_for(HEARTBEAT, |site| answer(site, THREE));
+    result(&results).unwrap();
+    assert_succeeds(site, |_| {});
+}
+
+#[test]
+fn a_stop_waits_for_a_send_while_the_peer_takes_a_message_each_minute() {
+    let site = &mut stop_with_tasks(1);
+    site.run_for(LONG * 2, |site| {
+        fill_outbox(site);
+        read_slowly(site, THREE, SLOW_PEER_TIMEOUT - HEARTBEAT);
+    });
+    assert_succeeds(site, |site| drop(site.read(THREE, 1)));
+}
+
+#[test]
+fn a_peer_that_holds_up_an_outbox_gets_a_minute_even_if_it_drains() {
+    for drains in [false, true] {
+        let site = &mut stop_with_tasks(1);
+        if drains {
+            site.drain(THREE, LONG);
+        }
+        assert_gives_up(site, THREE_IS_SLOW, SLOW_PEER_TIMEOUT, fill_outbox);
+    }
+}
+
+#[test]
+fn deliveries_to_one_peer_do_not_hide_that_another_is_stuck() {
+    let site = &mut stop_with_tasks(1);
+    let to_one = site.server(TWO).outbox_to(ONE);
+    assert_gives_up(site, THREE_IS_SLOW, SLOW_PEER_TIMEOUT, |site| {
+        fill_outbox(site);
+        while to_one.try_send(Envelope::to(ONE, "copy")).is_ok() {}
+        read_slowly(site, ONE, ms(300));
+    });
+}
+
+#[test]
+fn a_peer_that_restarts_after_a_long_drain_has_not_used_up_the_time_for_trouble() {
+    let site = &mut stop_with_tasks(1);
+    site.drain(THREE, LONG);
+    site.run_for(SLOW_PEER_TIMEOUT / 2, fill_outbox);
+    restart(site, THREE, HEARTBEAT, |_| {});
+    site.run_for(HEARTBEAT, |site| drop(site.read(THREE, 1)));
+    assert_succeeds(site, |site| drop(site.read(THREE, 1)));
+}
+
+#[test]
+fn a_dead_peer_that_has_held_up_an_outbox_leaves_eight_seconds_after_each_message() {
+    let site = &mut stop_with_tasks(3);
+    site.kill(THREE);
+    site.run_for(HEARTBEAT, fill_outbox);
+    for _ in 0..2 {
+        site.run_for(TROUBLE_TIMEOUT - HEARTBEAT * 2, |_| {});
+        assert_eq!(site.read(TWO, 1).len(), 1);
+    }
+    assert_gives_up(site, THREE_IS_AWAY, TROUBLE_TIMEOUT, |_| {});
+}
+
+#[test]
+fn a_flush_that_keeps_timing_out_at_a_dead_peer_is_trouble() {
+    let site = &mut stop_with_tasks(1);
+    site.kill(THREE);
+    site.send(TWO, Envelope::to(THREE, "result"));
+    site.run_for(HEARTBEAT * 2, |_| {});
+    assert_gives_up(site, THREE_IS_AWAY, TROUBLE_TIMEOUT, |site| {
+        if every(HEARTBEAT, site) && site.runs(TWO) {
+            site.server(TWO).flush(THREE, HEARTBEAT / 4);
+        }
+    });
+}
+
+#[test]
+fn a_call_that_has_waited_in_vain_is_trouble() {
+    let site = &mut stop_with_tasks(1);
+    site.kill(THREE);
+    let _results = call(site, THREE);
+    let cause = "nothing moved for 8 s after a call to peer 3 got no answer";
+    assert_gives_up(site, cause, TROUBLE_TIMEOUT, |_| {});
+}
+
+#[test]
+fn an_answer_ends_the_trouble_with_a_peer() {
+    let site = &mut stop_with_tasks(1);
+    site.kill(THREE);
+    site.run_for(HEARTBEAT, |_| {});
+    let results = call(site, THREE);
+    site.run_for(TIME_TO_RETURN, |_| {});
+    assert_matches!(result(&results), Err(NoAnswer::PeerGone { .. }));
+    site.start(THREE);
+    site.run_for(HEARTBEAT, |_| {});
+    let results = call(site, THREE);
+    site.run_for(LONG, |site| answer(site, THREE));
+    result(&results).unwrap();
+    assert_succeeds(site, |_| {});
+}
+
+#[test]
+fn a_call_that_fails_fast_is_no_trouble() {
+    let site = &mut stop_with_tasks(1);
+    site.kill(THREE);
+    site.run_for(HEARTBEAT, |_| {});
+    let (caller, results) = site.server(TWO).asker.as_ref().unwrap().fail_fast().calls();
+    caller.start((), &[THREE], "", LONG);
+    site.run_for(LONG, |_| {});
+    assert_matches!(result(&results), Err(NoAnswer::PeerGone { .. }));
+    assert_succeeds(site, |_| {});
+}
+
+/// Server 1 is dead, and the calls to it have long given up.
+#[test]
+fn calls_wait_two_seconds_in_each_absence_of_each_peer() {
+    let site = &mut stop_with_tasks(10);
+    site.kill(ONE);
+    let _in_vain = call(site, ONE);
+    for downtime in [HEARTBEAT, HEARTBEAT, TIME_TO_RETURN + HEARTBEAT] {
+        site.run_for(HEARTBEAT * 3, |_| {});
+        site.read(TWO, 1);
+        site.end(THREE, Ending::Shutdown);
+        site.await_end(THREE, |_| {});
+        let results = call(site, THREE);
+        site.run_for(downtime, |_| {});
+        site.start(THREE);
+        site.run_for(HEARTBEAT, |site| answer(site, THREE));
+        assert_eq!(result(&results).is_ok(), downtime < TIME_TO_RETURN);
+    }
+}
+
+#[test]
+fn calls_do_not_wait_anew_for_a_peer_that_crashes_at_each_question() {
+    let site = &mut stop_with_tasks(1);
+    let mut results = call(site, THREE);
+    let mut crashes = 0;
+    let mut crashed_at = site.now;
+    loop {
+        site.run_for(STEP, |_| {});
+        if !site.read(THREE, 1).is_empty() {
+            site.kill(THREE);
+            crashes += 1;
+            crashed_at = site.now;
+        } else if !site.runs(THREE) && site.now - crashed_at >= HEARTBEAT {
+            site.start(THREE);
+        }
+        match results.try_recv() {
+            Ok(((), Err(error))) if error.may_have_run() => results = call(site, THREE),
+            Ok(((), result)) => break assert_matches!(result, Err(NoAnswer::PeerGone { .. })),
+            Err(_) => {}
+        }
+    }
+    assert!((2..=3).contains(&crashes), "{crashes}");
+}
+
+#[test]
+fn an_outbox_waits_two_seconds_in_each_absence_of_a_peer() {
+    let site = &mut stop_with_tasks(1);
+    let work = |site: &mut Site| {
+        fill_outbox(site);
+        site.read(THREE, 1);
+    };
+    for downtime in [HEARTBEAT, HEARTBEAT, TIME_TO_RETURN + HEARTBEAT] {
+        site.run_for(LINGER + HEARTBEAT, work);
+        restart(site, THREE, downtime, work);
+        assert_eq!(site.returned(TWO, THREE) == 0, downtime < TIME_TO_RETURN);
+    }
+}
+
+#[test]
+fn a_fixed_drain_waits_for_absent_peers_only_in_its_first_quarter() {
+    let site = &mut Site::new(3);
+    site.drain(TWO, LONG);
+    site.run_for(LONG / 4, |_| {});
+    site.end(THREE, Ending::Shutdown);
+    site.await_end(THREE, |_| {});
+    let results = call(site, THREE);
+    site.run_for(HEARTBEAT / 2, |site| _ = site.send(TWO, Envelope::to(THREE, kib(1_000))));
+    assert_matches!(result(&results), Err(NoAnswer::PeerGone { .. }));
+    assert!(site.returned(TWO, THREE) > 0);
+}
+
+fn send_last(site: &mut Site, envelope: &Envelope, count: usize) {
+    for _ in 0..count {
+        assert!(site.send(TWO, envelope.clone()));
+    }
+}
+
+#[test]
+fn a_stop_waits_for_a_reader_of_its_last_messages_that_pauses() {
+    let site = &mut stop_with_tasks(0);
+    send_last(site, &Envelope::to(THREE, "result"), 4);
+    let pause = SLOW_PEER_TIMEOUT - HEARTBEAT;
+    let took = assert_succeeds(site, |site| read_slowly(site, THREE, pause));
+    assert!(took > SLOW_PEER_TIMEOUT * 2, "{took:?}");
+}
+
+#[test]
+fn a_stop_waits_for_its_last_replies() {
+    let mut site = Site::with_options(3, |options| options.inbox_capacity = 1);
+    site.send(THREE, Envelope::to(TWO, "get"));
+    site.run_for(HEARTBEAT, |_| {});
+    site.drain_as_service(TWO);
+    let reply = site.read(TWO, 1)[0].reply("value");
+    send_last(&mut site, &reply, 10);
+    let took = assert_succeeds(&mut site, |site| read_slowly(site, THREE, TROUBLE_TIMEOUT * 2));
+    assert!(took > LONG, "{took:?}");
+}
+
+#[test]
+fn a_stuck_reader_of_the_last_messages_does_not_cost_another_one_its_own() {
+    let site = &mut stop_with_tasks(0);
+    send_last(site, &Envelope::to(THREE, "result"), 2);
+    send_last(site, &Envelope::to(ONE, "result"), 11);
+    site.end(TWO, Ending::Shutdown);
+    let conclusion = site.await_end(TWO, |site| read_slowly(site, ONE, LONG / 10));
+    assert_eq!(conclusion.report.losses, [Loss::Unacknowledged { peer: THREE, count: 1 }]);
+    assert_eq!(site.causes[&TWO], THREE_IS_SLOW);
+}
+
+#[test]
+fn last_messages_that_may_be_lost_get_eight_seconds() {
+    let site = &mut stop_with_tasks(0);
+    send_last(site, &Envelope::to(THREE, "alive").or_return(), 100);
+    let took = assert_succeeds(site, |site| read_slowly(site, THREE, ms(300)));
+    assert!((TROUBLE_TIMEOUT - HEARTBEAT..TROUBLE_TIMEOUT + HEARTBEAT).contains(&took), "{took:?}");
+}
+
+/// Each process of server 3 acknowledges some fragments, and the next one replaces it at once.
+#[test]
+fn a_crash_loop_that_never_takes_the_last_message_gets_eight_seconds() {
+    let site = &mut Site::new(3);
+    site.throttle(TWO, THREE, 50_000);
+    site.drain_as_service(TWO);
+    site.send(TWO, Envelope::to(THREE, kib(1_000)));
+    site.end(TWO, Ending::Shutdown);
+    assert_gives_up(site, THREE_IS_AWAY, TROUBLE_TIMEOUT, |site| {
+        if every(HEARTBEAT, site) {
+            site.kill(THREE);
+            site.start(THREE);
+        }
+    });
+}
+
+/// Server 3 sends a result for each task, in the loop that reads.
+#[test]
+fn a_cycle_with_full_windows_fails_at_the_server_that_stops() {
+    let site = &mut Site::with_options(3, |options| {
+        options.inbox_capacity = 10;
+        options.outbox_capacity = if options.own == THREE { 10 } else { 1_000 };
+    });
+    site.drain_as_service(TWO);
+    send_last(site, &Envelope::to(THREE, "task"), 1_000);
+    site.end(TWO, Ending::Shutdown);
+    let result = kib(256);
+    assert_gives_up(site, THREE_IS_SLOW, SLOW_PEER_TIMEOUT, |site| {
+        while !site.server(THREE).mailbox.outbox.is_full() && !site.read(THREE, 1).is_empty() {
+            site.send(THREE, Envelope::to(TWO, result.clone()));
+        }
+    });
+    assert_eq!(site.returned(THREE, TWO), 0);
+}

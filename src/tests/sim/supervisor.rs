@@ -1,0 +1,56 @@
+//! Drives the real watchdog of a service in virtual time, as `service/supervisor.rs` does.
+
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
+
+use super::plan::NEVER;
+use crate::service::watchdog::{Alarm, LAST_DECLINES, Watchdog, Work};
+use crate::threads::drain::Waits;
+use crate::threads::request::Request;
+use crate::time::Time;
+
+const STEP: Duration = Duration::from_millis(100);
+
+/// Watches a drain that has no fixed deadline.
+pub(super) struct Supervisor {
+    watchdog: Watchdog,
+    requests: Sender<Request>,
+    asked_at: Time,
+    /// The step that the server was last told of, until it has replied.
+    pending: Option<(Duration, Receiver<Waits>)>,
+}
+
+impl Supervisor {
+    pub(super) fn new(requests: Sender<Request>, now: Time) -> Self {
+        Self { watchdog: Watchdog::new(None), requests, asked_at: now, pending: None }
+    }
+
+    /// Returns when to call [`poll`](Self::poll), other than after a turn of the output thread.
+    pub(super) fn due(&self) -> Time {
+        if self.pending.is_some() { NEVER } else { self.asked_at + STEP }
+    }
+
+    /// If the watchdog gives up, limits the drain, and returns the cause and the remaining time.
+    pub(super) fn poll(&mut self, work: Work, now: Time) -> Option<(String, Duration)> {
+        if now >= self.due() {
+            let step = (now - self.asked_at).min(STEP * 2);
+            let (reply, waits) = bounded(1);
+            self.requests.send(Request::Watch(step, reply)).expect("the server runs");
+            self.asked_at = now;
+            self.pending = Some((step, waits));
+        }
+        let (step, waits) = self.pending.as_ref()?;
+        let waits = match waits.try_recv() {
+            Ok(waits) => waits,
+            Err(TryRecvError::Empty) => return None,
+            Err(TryRecvError::Disconnected) => panic!("the server has not replied"),
+        };
+        let alarm = self.watchdog.poll(*step, work, &waits);
+        self.pending = None;
+        let Some(Alarm::GiveUp(cause)) = alarm else { return None };
+        let limit = if work.has_ended { Duration::ZERO } else { LAST_DECLINES };
+        self.requests.send(Request::LimitDrain(limit)).expect("the server runs");
+        Some((cause, limit))
+    }
+}
