@@ -50,6 +50,19 @@ fn needs_escape(character: char) -> bool {
     character.is_control() || is_separator || is_bidi_control
 }
 
+/// Shortens a text to at most `max_bytes`, by replacing its middle with `…`. An error that quotes a
+/// long input often names its cause only at the end, as in "expected u32".
+pub(crate) fn shortened(text: impl Display, max_bytes: usize) -> String {
+    let text = text.to_string();
+    if text.len() <= max_bytes {
+        return text;
+    }
+    let Some(kept) = max_bytes.checked_sub('…'.len_utf8()) else { return String::new() };
+    let start = &text[..text.floor_char_boundary(kept / 2)];
+    let end = &text[text.ceil_char_boundary(text.len() - (kept - start.len()))..];
+    format!("{start}…{end}")
+}
+
 /// Returns the message of an error and all its causes, separated by colons.
 pub(crate) fn with_causes(error: &dyn Error) -> String {
     let causes = iter::successors(error.source(), |&cause| cause.source());
@@ -75,6 +88,16 @@ mod tests {
         let escaped = escaped("two\nlines\r \x1b[2J \u{2029}\u{2066}").to_string();
         assert_eq!(escaped, r"two\nlines\r \u{1b}[2J \u{2029}\u{2066}");
         assert_eq!(escaped_json("[\"\u{7f}\u{61c}\"]").to_string(), r#"["\u007f\u061c"]"#);
+    }
+
+    #[test]
+    fn a_long_text_loses_whole_characters_in_its_middle() {
+        let text = "äöü€ÄÖÜ";
+        assert_eq!(shortened(text, text.len()), text);
+        assert_eq!(shortened(text, 12), "äö…ÖÜ");
+        for max_bytes in 0..text.len() {
+            assert!(shortened(text, max_bytes).len() <= max_bytes);
+        }
     }
 
     #[test]

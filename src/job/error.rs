@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Pid;
-use crate::text::escaped;
+use crate::text::{escaped, shortened};
 
 /// The error that the closure of a [`Job`](crate::Job) returns. The operator `?` converts most
 /// errors into it.
@@ -98,8 +98,7 @@ impl Failure {
 
     /// Returns a copy whose reason has at most this many bytes.
     pub(super) fn shortened(&self, limit: usize) -> Self {
-        let end = self.reason.floor_char_boundary(limit);
-        Self::new(self.server, &self.reason[..end])
+        Self::new(self.server, shortened(&self.reason, limit))
     }
 }
 
@@ -135,11 +134,5 @@ mod tests {
         let mut pieces = Pieces(Vec::new());
         write!(pieces, "{error}{error:?}").unwrap();
         assert_eq!(pieces.0, [r"server 2 failed:\ndisk full"; 2]);
-    }
-
-    #[test]
-    fn a_reason_is_not_cut_within_a_character() {
-        let failure = Failure::new(Pid::new(2), "äöü");
-        assert_eq!(failure.shortened(5).to_string(), "server 2 äö");
     }
 }

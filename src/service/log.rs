@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use crate::Pid;
 use crate::sync::Mutex;
-use crate::text::escaped;
+use crate::text::{escaped, shortened};
 use crate::trace::{self, log, warn_loudly};
 
 /// How many lines a [`Throttle`] admits in each [`PERIOD`].
 const LINES_PER_PERIOD: u64 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// A throttled line is cut to this many characters, because an error can quote a whole message.
-/// With up to four bytes for each, the line still fits into one write to a pipe.
+/// A throttled line is cut to this many bytes, because an error can quote a whole message. The line
+/// then fits into one write to a pipe.
 const MAX_LINE: usize = 1_000;
 
 #[derive(Clone)]
@@ -94,7 +94,7 @@ impl Throttle {
             return None;
         }
         // The first cut only saves the time for escaping a huge text.
-        let line = cut(escaped(cut(line)));
+        let line = shortened(escaped(shortened(line, MAX_LINE)), MAX_LINE);
         Some(if left_out > 0 {
             format!("{line} (after {left_out} such lines that were left out)")
         } else if period.lines == LINES_PER_PERIOD {
@@ -103,10 +103,6 @@ impl Throttle {
             line
         })
     }
-}
-
-fn cut(line: impl Display) -> String {
-    line.to_string().chars().take(MAX_LINE).collect()
 }
 
 #[cfg(test)]
@@ -128,9 +124,11 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_cut_and_cannot_forge_another() {
+    fn a_line_is_cut_in_the_middle_and_cannot_forge_another() {
         let throttle = Throttle::default();
-        assert_eq!(throttle.admit("ä".repeat(1_000_000)).unwrap(), "ä".repeat(MAX_LINE));
+        let line = throttle.admit(format!("start {} end", "ä".repeat(1_000_000))).unwrap();
+        assert!(line.starts_with("start ää") && line.ends_with("ää end"), "{line}");
+        assert!(line.len() <= MAX_LINE);
         assert_eq!(throttle.admit("\x1b".repeat(1_000)).unwrap().len(), MAX_LINE);
         assert_eq!(throttle.admit("a\nb").unwrap(), r"a\nb");
     }

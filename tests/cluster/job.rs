@@ -212,10 +212,11 @@ fn an_error_whose_display_panics_counts_as_a_panic() {
 #[test]
 fn peers_get_a_long_error_shortened_and_escaped() {
     let results = run_all(Cluster::simulated(2), |pid, mailbox| match pid {
-        ONE => Err(format!("\x1b[2J{}", "x".repeat(5_000)).into()),
+        ONE => Err(format!("\x1b[2J{}: disk full", "x".repeat(5_000)).into()),
         _ => Ok(read_all(mailbox)),
     });
     assert_all_name(&results, ONE, r"failed: \u{1b}[2Jxxx");
+    assert_all_name(&results, ONE, "xxx: disk full");
     let lengths = Vec::from_iter(results.into_iter().map(|it| it.unwrap_err().to_string().len()));
     assert!(lengths[0] > 5_000 && lengths[1] < 1_100, "{lengths:?}");
 }

@@ -362,7 +362,8 @@ impl Scenario {
         self.expectation = Expectation::Blame(culprit, fault);
         self.retries = u32::from(!fault.is_absence() && random.bool());
         if matches!(fault, Fault::Error(..)) {
-            self.max_reason = random.usize("failed: disk full".len()..300);
+            // The symptom must fit into the first half of a shortened reason.
+            self.max_reason = random.usize(2 * "failed: disk full…".len()..300);
         }
     }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::deadline::QuestionId;
 use crate::message::Envelope;
+use crate::text::shortened;
 
 /// The flipped bit. No question of this build has it set. An older build could mistake a refusal
 /// only for the answer to a call that has stayed open for 2³¹ further calls.
@@ -52,12 +53,9 @@ pub(crate) fn reply(question: &Envelope, msg: Bytes) -> Envelope {
     reply
 }
 
-/// Returns the message of a refusal. It has as many whole characters of the text as fit into
-/// [`MAX_REASON`], and into `max_message` bytes.
+/// Returns the message of a refusal. It fits into [`MAX_REASON`], and into `max_message` bytes.
 pub(crate) fn reason(text: impl Display, max_message: u32) -> Bytes {
-    let text = text.to_string();
-    let limit = MAX_REASON.min(max_message as usize);
-    Bytes::copy_from_slice(&text.as_bytes()[..text.floor_char_boundary(limit)])
+    Bytes::copy_from_slice(shortened(text, MAX_REASON.min(max_message as usize)).as_bytes())
 }
 
 #[cfg(test)]
@@ -65,9 +63,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_reason_is_cut_between_two_characters() {
-        assert_eq!(reason("€".repeat(1_000), u32::MAX), "€".repeat(341));
-        assert_eq!(reason("no €", 4), "no ");
-        assert_eq!(reason("no €", 6), "no €");
+    fn a_long_reason_keeps_its_start_and_its_end() {
+        let error = serde_json::from_value::<u32>("x".repeat(5_000).into()).unwrap_err();
+        for (max_message, length) in [(u32::MAX, MAX_REASON), (100, 100)] {
+            let reason = reason(&error, max_message);
+            assert!(reason.starts_with(b"invalid type: string"), "{reason:?}");
+            assert!(reason.ends_with(b"expected u32"), "{reason:?}");
+            assert_eq!(reason.len(), length);
+        }
     }
 }

@@ -8,12 +8,11 @@ use raft_cluster::{AnswerError, Envelope, NoAnswer, PeerState};
 use crate::support::{Call, Cluster, ONE, THREE, TWO, await_stats, receive, shut_down};
 
 #[test]
-fn a_refusal_fails_the_call_with_the_start_of_its_reason() {
+fn a_refusal_fails_the_call_with_the_start_and_the_end_of_its_reason() {
     for cluster in Cluster::with_each_transport(2) {
         let [(_one, server_one), (two, server_two)] = cluster.start_all();
-        for (reason, expected) in
-            [(String::new(), String::new()), ("€".repeat(500), "€".repeat(341))]
-        {
+        let shortened = format!("{0}…{0}", "€".repeat(170));
+        for (reason, expected) in [(String::new(), String::new()), ("€".repeat(500), shortened)] {
             let call = Call::start(&server_one, TWO, "1 / 0");
             server_two.asker().refuse(&receive(&two), reason).unwrap();
             let error = call.result().unwrap_err();
