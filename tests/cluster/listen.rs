@@ -117,6 +117,18 @@ fn the_datagram_socket_of_another_program_fails_the_start() {
     assert!(error.to_string().contains("another program uses this address"), "{error}");
 }
 
+/// Linux fails a `connect` to such a socket with `EPERM`, which is not about the file's permissions.
+#[test]
+fn a_connected_datagram_socket_is_not_blamed_on_another_user() {
+    let cluster = Cluster::new(2);
+    let path = |pid| cluster.url(pid).trim_start_matches("ipc://");
+    let _its_peer = UnixDatagram::bind(path(TWO)).unwrap();
+    let other_program = UnixDatagram::bind(path(ONE)).unwrap();
+    other_program.connect(path(TWO)).unwrap();
+    let error = cluster.builder(ONE).start().unwrap_err();
+    assert!(error.to_string().contains("another program uses this address"), "{error}");
+}
+
 /// Files without any permissions stand for those that a run as another user has left.
 #[test]
 #[cfg(target_os = "linux")]
