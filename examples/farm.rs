@@ -20,7 +20,7 @@
 //! | a task hangs | There is no time limit, so it keeps its slot until you restart its worker, which the boss names |
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::Write;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -38,6 +38,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 const TASKS: &str = "tasks.json";
 const RESULTS: &str = "results.jsonl";
+const LOCK: &str = "boss.lock";
 
 type Result<T> = std::result::Result<T, BoxError>;
 
@@ -103,6 +104,8 @@ fn run_boss(config: &Config, stop: &Stop) -> Result<()> {
     if config.pids() == [BOSS] {
         return Err("config.json lists no worker".into());
     }
+    // The previous boss may still be stopping, and adding results.
+    let _only_boss = exclude_other_bosses().map_err(|error| format!("{LOCK}: {error}"))?;
     let queue = Mutex::new(Queue::load()?);
     Service::new(config, BOSS, stop.clone()).run(|service| {
         let queue = &queue;
@@ -122,11 +125,21 @@ fn run_boss(config: &Config, stop: &Stop) -> Result<()> {
         Ok(())
     })?;
     // Only the files decide whether all is done, because they may have been edited meanwhile.
-    drop(queue);
     match Queue::load()?.len() {
         0 => Ok(()),
         1 => Err("1 task has no result yet, so run the boss again".into()),
         count => Err(format!("{count} tasks have no result yet, so run the boss again").into()),
+    }
+}
+
+/// Locks a file of its own. A lock on the results would not survive an editor that replaces them,
+/// and on SMB it would keep everyone else from reading them.
+fn exclude_other_bosses() -> Result<File> {
+    let file = File::options().append(true).create(true).open(LOCK)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err("another boss is running".into()),
+        Err(TryLockError::Error(error)) => Err(error.into()),
     }
 }
 
@@ -237,8 +250,6 @@ fn read_tasks() -> Result<Vec<Task>> {
 /// Opens the results for appending, and returns the ids of the tasks that are done.
 fn open_results() -> Result<(File, HashSet<u32>)> {
     let mut file = File::options().append(true).create(true).open(RESULTS)?;
-    // The previous boss may still be stopping, and adding results.
-    file.try_lock().map_err(|error| format!("is another boss running? {error}"))?;
     let bytes = fs::read(RESULTS)?;
     let text = bytes.trim_prefix("\u{feff}".as_bytes());
     let mut results = serde_json::Deserializer::from_slice(text).into_iter::<(u32, Output)>();

@@ -2,6 +2,7 @@
 //! The lines that its processes print are the ledger.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::os::unix::net::UnixStream;
 
 use harness::{BOUND, Process, Signal, Site, example, wait_until};
@@ -297,9 +298,24 @@ fn a_second_boss_refuses_to_start() {
     let mut farm = Farm::new(&[BOSS, 2], &[ENDLESS]);
     farm.start(&[BOSS, 2]);
     farm.await_line(2, "begins");
+    // The lock must not depend on a file that users replace.
+    fs::remove_file(farm.site.path(RESULTS)).unwrap();
     let second = farm.spawn(BOSS).finish();
     assert_eq!(second.code, Some(1));
-    assert!(second.text().contains("is another boss running?"), "{}", second.text());
+    assert!(second.text().contains("another boss is running"), "{}", second.text());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_file_system_without_locks_is_not_taken_for_a_second_boss() {
+    harness::with_system_faults(&["flock:ENOLCK:100"], || {
+        let boss = Farm::new(&[BOSS, 2], &[SHORT]).spawn(BOSS).finish();
+        // The fault occurs in the boss, so pass on its report to the harness.
+        eprintln!("{}", boss.stderr.join("\n"));
+        assert_eq!(boss.code, Some(1));
+        assert!(boss.text().contains("No locks available"));
+        assert!(!boss.text().contains("another boss"));
+    });
 }
 
 #[test]

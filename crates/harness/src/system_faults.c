@@ -11,6 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
+#include <sys/file.h>
 #include <sys/socket.h>
 #include <sys/time.h>
 #include <time.h>
@@ -41,6 +42,7 @@ static const struct {
     {"EHOSTUNREACH", EHOSTUNREACH},
     {"EMFILE", EMFILE},
     {"ENETUNREACH", ENETUNREACH},
+    {"ENOLCK", ENOLCK},
     {"EPIPE", EPIPE},
     {"ETIMEDOUT", ETIMEDOUT},
 };
@@ -169,6 +171,10 @@ ssize_t recv(int socket, void *bytes, size_t size, int flags) {
 
 int connect(int socket, __CONST_SOCKADDR_ARG address, socklen_t size) {
     return draw_for_tcp("connect", socket) > 0 ? -1 : REAL(connect)(socket, address, size);
+}
+
+int flock(int file, int operation) {
+    return draw("flock") > 0 ? -1 : REAL(flock)(file, operation);
 }
 
 int socket(int domain, int type, int protocol) {

@@ -20,8 +20,8 @@ const VARIABLE: &str = "SYSTEM_FAULTS";
 /// });
 /// ```
 ///
-/// The calls are `write`, `gettimeofday`, `poll`, which includes `epoll_wait`, `socket` for IPv6,
-/// and `send`, `recv`, `connect` and `accept` on TCP sockets.
+/// The calls are `write`, `flock`, `gettimeofday`, `poll`, which includes `epoll_wait`, `socket`
+/// for IPv6, and `send`, `recv`, `connect` and `accept` on TCP sockets.
 ///
 /// | fault | effect |
 /// |---|---|
