@@ -15,6 +15,7 @@
 //! | a server stops gracefully | It waits 8 s for its tasks, and leaves slower ones to run again. For those, set [`Service::stop_timeout`] |
 //! | a worker crashes or is cut off | Its tasks go to the end of the queue. Each gets [`MAX_ATTEMPTS`] in one run |
 //! | the boss crashes | The next run does the tasks that have no result |
+//! | the power fails, or you edit the results during a run | The boss does not call `fsync`, and an editor overwrites what it has not read. The next run repeats the tasks whose results are missing |
 //! | a task fails or panics | The boss prints the error, and leaves the task to the next run |
 //! | a worker fails every task | There is no backoff, so it takes most tasks of a run. Stop or repair it |
 //! | a task hangs | There is no time limit, so it keeps its slot until you restart its worker, which the boss names |
@@ -22,6 +23,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::fs::{self, File, TryLockError};
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use std::{env, panic, thread};
@@ -190,16 +192,15 @@ struct Queue {
     /// Each task comes with the number of its next attempt. Retries are at the end.
     waiting: VecDeque<(Task, u32)>,
     running: BTreeMap<u32, Pid>,
-    results: File,
 }
 
 impl Queue {
     fn load() -> Result<Self> {
-        let (results, done) = open_results().map_err(|error| format!("{RESULTS}: {error}"))?;
+        let done = read_results().map_err(|error| format!("{RESULTS}: {error}"))?;
         let tasks = read_tasks().map_err(|error| format!("{TASKS}: {error}"))?;
         let missing = tasks.into_iter().filter(|task| !done.contains(&task.id));
         let waiting = missing.map(|task| (task, 1)).collect();
-        Ok(Self { waiting, running: BTreeMap::new(), results })
+        Ok(Self { waiting, running: BTreeMap::new() })
     }
 
     fn len(&self) -> usize {
@@ -223,15 +224,11 @@ impl Queue {
         }
     }
 
+    /// Opens the file anew for each result, because an editor may have replaced it.
     fn complete(&mut self, id: u32, output: &Output) -> Result<()> {
         self.running.remove(&id);
         let line = serde_json::to_string(&(id, output))? + "\n";
-        let length = self.results.metadata()?.len();
-        if let Err(error) = self.results.write_all(line.as_bytes()) {
-            self.results.set_len(length)?; // a full disk must not leave half a line
-            return Err(error.into());
-        }
-        Ok(())
+        Ok(open_results()?.write_all(line.as_bytes())?)
     }
 }
 
@@ -247,25 +244,39 @@ fn read_tasks() -> Result<Vec<Task>> {
     Ok(tasks)
 }
 
-/// Opens the results for appending, and returns the ids of the tasks that are done.
-fn open_results() -> Result<(File, HashSet<u32>)> {
-    let mut file = File::options().append(true).create(true).open(RESULTS)?;
-    let bytes = fs::read(RESULTS)?;
+fn read_results() -> Result<HashSet<u32>> {
+    open_results()?; // repairs the file, and fails before any task runs if it is read-only
+    parse_results(&fs::read(RESULTS)?)
+}
+
+/// Returns the ids of the tasks that are done.
+fn parse_results(bytes: &[u8]) -> Result<HashSet<u32>> {
     let text = bytes.trim_prefix("\u{feff}".as_bytes());
-    let mut results = serde_json::Deserializer::from_slice(text).into_iter::<(u32, Output)>();
     let mut done = HashSet::new();
-    for result in &mut results {
-        match result {
-            Ok((id, _)) => done.insert(id),
-            Err(error) if error.is_eof() => break,
-            Err(error) => return Err(error.into()),
-        };
+    for line in serde_json::Deserializer::from_slice(text).into_iter() {
+        let (id, _): (u32, Output) = line?;
+        done.insert(id);
     }
-    // A crash can leave half a line at the end, and an editor a whole one without its newline.
-    let (whole, half) = text.split_at(results.byte_offset());
-    file.set_len((bytes.len() - half.len()) as u64)?;
-    if !whole.is_empty() && !whole.ends_with(b"\n") {
+    Ok(done)
+}
+
+/// Opens the results for appending, and makes sure that the next result begins a line.
+fn open_results() -> Result<File> {
+    let mut file = File::options().read(true).append(true).create(true).open(RESULTS)?;
+    let mut last_byte = [0];
+    let count = file.read_at(&mut last_byte, file.metadata()?.len().saturating_sub(1))?;
+    if count == 0 || last_byte == *b"\n" {
+        return Ok(file);
+    }
+    let bytes = fs::read(RESULTS)?;
+    if parse_results(&bytes).is_ok() {
+        // An editor has saved a whole line without its newline.
         file.write_all(b"\n")?;
+    } else {
+        // A crash or a full disk has left half a line, or a power cut has left zeros.
+        let length = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
+        parse_results(&bytes[..length])?; // a mistake in an earlier line is for the user to correct
+        file.set_len(length as u64)?;
     }
-    Ok((file, done))
+    Ok(file)
 }

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 
 use harness::{BOUND, Process, Signal, Site, example, wait_until};
 use raft_cluster::{Envelope, Mailbox, Pid, Server};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const BOSS: u32 = 1;
 const ALL: [u32; 3] = [BOSS, 2, 3];
@@ -118,12 +118,27 @@ impl Farm {
         assert_eq!(self.done(), Vec::from_iter(1..=tasks));
     }
 
-    /// Returns the ids in the file of results, sorted.
-    fn done(&self) -> Vec<u32> {
+    /// Runs the boss and worker 2 until all tasks have a result, and returns those that ran.
+    #[track_caller]
+    fn run(&mut self) -> Vec<u32> {
+        self.ledger.clear();
+        self.start(&[2, BOSS]);
+        assert_eq!(self.await_exit(BOSS), Some(0));
+        self.stop(&[2]);
+        self.begun()
+    }
+
+    /// Returns the lines in the file of results.
+    fn results(&self) -> Vec<Value> {
         let text = self.site.read(RESULTS);
         let lines = text.trim_prefix('\u{feff}').lines().filter(|line| !line.is_empty());
-        let id = |line| serde_json::from_str::<(u32, String)>(line).unwrap().0;
-        let mut ids: Vec<_> = lines.map(id).collect();
+        lines.map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    /// Returns the ids in the file of results, sorted.
+    fn done(&self) -> Vec<u32> {
+        let id = |line: &Value| line[0].as_u64().unwrap() as u32;
+        let mut ids: Vec<_> = self.results().iter().map(id).collect();
         ids.sort_unstable();
         ids
     }
@@ -250,7 +265,7 @@ fn a_task_that_hangs_is_named_and_keeps_its_slot_until_its_worker_restarts() {
     let mut farm = Farm::new(&[BOSS, 2], &[0.0; 5]);
     let (mailbox, worker) = farm.play(2);
     farm.start(&[BOSS]);
-    let hung: serde_json::Value = next_question(&mailbox).parse_json().unwrap();
+    let hung: Value = next_question(&mailbox).parse_json().unwrap();
     for _ in 0..4 {
         worker.asker().answer_json(&next_question(&mailbox), "at once").unwrap();
     }
@@ -319,7 +334,50 @@ fn a_file_system_without_locks_is_not_taken_for_a_second_boss() {
 }
 
 #[test]
-fn the_boss_reads_its_files_as_editors_and_crashes_leave_them() {
+fn a_last_line_without_a_newline_is_dropped_if_it_does_not_parse() {
+    let half_lines =
+        ["[2,\"do", "[2,{\"1", "[2,\"done\",{\"seconds\":0.", "\0\0\0", "[2,\"do\0\0\0"];
+    for half_line in half_lines {
+        let mut farm = Farm::new(&[BOSS, 2], &[0.0; 2]);
+        farm.site.write(RESULTS, format!("[1,\"done\"]\n{half_line}"));
+        assert_eq!(farm.run(), [2]);
+        assert_eq!(farm.done(), [1, 2]);
+    }
+}
+
+/// Starts a boss with two tasks, of which the first has a result. Calls `edit` while the second one
+/// runs, and then lets it succeed.
+fn edit_during_a_run(edit: impl FnOnce(&Site)) -> Farm {
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0; 2]);
+    farm.site.write(RESULTS, "[1,\"done\"]\n");
+    let (mailbox, worker) = farm.play(2);
+    farm.start(&[BOSS]);
+    let question = next_question(&mailbox);
+    edit(&farm.site);
+    worker.asker().answer_json(&question, "done").unwrap();
+    farm.await_line(BOSS, "task 2 is done");
+    farm
+}
+
+#[test]
+fn a_result_reaches_a_file_that_was_replaced_during_the_run() {
+    for text in ["[1,\"edited\"]\n", "[1,\"no newline\"]", "[1,\"restored\"]\n[2,\"ha"] {
+        let mut farm = edit_during_a_run(|site| {
+            fs::rename(site.write("copy", text), site.path(RESULTS)).unwrap();
+        });
+        farm.finish(2);
+    }
+}
+
+#[test]
+fn a_result_reaches_a_new_file_if_the_old_one_was_deleted_during_the_run() {
+    let mut farm = edit_during_a_run(|site| fs::remove_file(site.path(RESULTS)).unwrap());
+    farm.await_failure("1 task has no result yet");
+    assert_eq!(farm.done(), [2]);
+}
+
+#[test]
+fn the_boss_reads_its_files_as_editors_leave_them() {
     let edits: [fn(&str) -> String; 4] = [
         |text| format!("\u{feff}{text}"),
         |text| text.replace('\n', "\r\n"),
@@ -327,18 +385,14 @@ fn the_boss_reads_its_files_as_editors_and_crashes_leave_them() {
         |text| text.trim_end().to_owned(),
     ];
     let results = "[1,\"done\"]\n[2,\"done\"]\n";
-    let run = |edit_tasks: fn(&str) -> String, results: String| {
+    for edit in edits {
         let mut farm = Farm::new(&[BOSS, 2], &[0.0; 4]);
-        farm.site.write(TASKS, edit_tasks(&farm.site.read(TASKS)));
-        farm.site.write(RESULTS, results);
+        farm.site.write(TASKS, edit(&farm.site.read(TASKS)));
+        farm.site.write(RESULTS, edit(results));
         farm.start(&[2, BOSS]);
         farm.finish(4);
         assert_eq!(farm.begun(), [3, 4]);
-    };
-    for edit in edits {
-        run(edit, edit(results));
     }
-    run(str::to_owned, format!("{results}[3,\"do"));
 }
 
 #[test]
@@ -348,6 +402,8 @@ fn the_boss_names_the_mistake_in_a_file_and_leaves_the_file_alone() {
     for (file, text, mistake) in [
         (TASKS, same_id, "tasks.json: two tasks have the id 7"),
         (RESULTS, "[1,\"done\"]\noops\n[2,\"done\"]\n", "results.jsonl: expected value at line 2"),
+        (RESULTS, "oops\n[2,\"do", "results.jsonl: expected value at line 1"),
+        (RESULTS, "[1,\"done\"]\n[2,\n", "results.jsonl: EOF while parsing a value at line 3"),
         ("config.json", &no_worker, "config.json lists no worker"),
     ] {
         let mut farm = Farm::new(&ALL, &[SHORT; 3]);
