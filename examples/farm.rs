@@ -7,6 +7,10 @@
 //! that have no result yet, and exits with 0 only if all have one. So no task is ever lost, but one
 //! can run twice, even at the same time, and must be safe to repeat.
 //!
+//! A result is a line `[id, output, task]`. Only the last line with an id counts, and only if its
+//! task equals the one in `tasks.json`, so a task that you edit runs again. The boss does not notice
+//! changes to [`perform`] or to the files that a task reads: delete the results to start over.
+//!
 //! To run each server as a process of its own, list them in `config.json`, and pass a pid. The boss
 //! is 1, and all others are workers, which run until you stop them.
 //!
@@ -20,7 +24,7 @@
 //! | a worker fails every task | There is no backoff, so it takes most tasks of a run. Stop or repair it |
 //! | a task hangs | There is no time limit, so it keeps its slot until you restart its worker, which the boss names |
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::fs::{self, File, TryLockError};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
@@ -29,7 +33,9 @@ use std::time::Duration;
 use std::{env, panic, thread};
 
 use raft_cluster::{AskError, Asker, BoxError, Config, NoAnswer, Pid, Service, Stop};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 const BOSS: Pid = Pid::new(1);
 const SLOTS_PER_WORKER: usize = 2;
@@ -44,9 +50,8 @@ const LOCK: &str = "boss.lock";
 
 type Result<T> = std::result::Result<T, BoxError>;
 
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 struct Task {
-    /// Ties a result to its task, so a task that you change needs a new id.
     id: u32,
     seconds: f64,
 }
@@ -162,7 +167,8 @@ fn feed(asker: &Asker, worker: Pid, slot: usize, queue: &Mutex<Queue>, stop: &St
         // The call needs no timeout, because it fails if the worker goes down.
         match asker.ask_json(worker, &task, Duration::MAX) {
             Ok(output) => {
-                lock(queue).complete(id, &output).map_err(|error| format!("{RESULTS}: {error}"))?;
+                let stored = lock(queue).complete(&task, &output);
+                stored.map_err(|error| format!("{RESULTS}: {error}"))?;
                 println!("task {id} is done at worker {worker}");
             }
             // The worker is away or stopping, so this does not count as an attempt.
@@ -196,9 +202,10 @@ struct Queue {
 
 impl Queue {
     fn load() -> Result<Self> {
-        let done = read_results().map_err(|error| format!("{RESULTS}: {error}"))?;
+        let results = read_results().map_err(|error| format!("{RESULTS}: {error}"))?;
         let tasks = read_tasks().map_err(|error| format!("{TASKS}: {error}"))?;
-        let missing = tasks.into_iter().filter(|task| !done.contains(&task.id));
+        let is_done = |task: &Task| results.get(&task.id).is_some_and(|line| line.belongs_to(task));
+        let missing = tasks.into_iter().filter(|task| !is_done(task));
         let waiting = missing.map(|task| (task, 1)).collect();
         Ok(Self { waiting, running: BTreeMap::new() })
     }
@@ -225,9 +232,9 @@ impl Queue {
     }
 
     /// Opens the file anew for each result, because an editor may have replaced it.
-    fn complete(&mut self, id: u32, output: &Output) -> Result<()> {
-        self.running.remove(&id);
-        let line = serde_json::to_string(&(id, output))? + "\n";
+    fn complete(&mut self, task: &Task, output: &Output) -> Result<()> {
+        self.running.remove(&task.id);
+        let line = serde_json::to_string(&(task.id, output, task))? + "\n";
         Ok(open_results()?.write_all(line.as_bytes())?)
     }
 }
@@ -244,20 +251,41 @@ fn read_tasks() -> Result<Vec<Task>> {
     Ok(tasks)
 }
 
-fn read_results() -> Result<HashSet<u32>> {
+/// A line of the results. It can be older than your types [`Task`] and [`Output`], so it must parse
+/// without them.
+#[derive(Deserialize)]
+struct Line {
+    id: u32,
+    _output: IgnoredAny,
+    #[serde(default)]
+    task: Option<Box<RawValue>>,
+}
+
+impl Line {
+    fn belongs_to(&self, task: &Task) -> bool {
+        match &self.task {
+            // Equal tasks can differ as text, for example in the order of a `HashMap`.
+            Some(json) => serde_json::from_str(json.get()).is_ok_and(|old: Task| old == *task),
+            // Earlier versions of this example wrote `[id, output]`, which counts by its id.
+            None => true,
+        }
+    }
+}
+
+fn read_results() -> Result<HashMap<u32, Line>> {
     open_results()?; // repairs the file, and fails before any task runs if it is read-only
     parse_results(&fs::read(RESULTS)?)
 }
 
-/// Returns the ids of the tasks that are done.
-fn parse_results(bytes: &[u8]) -> Result<HashSet<u32>> {
+/// Returns the last line with each id.
+fn parse_results(bytes: &[u8]) -> Result<HashMap<u32, Line>> {
     let text = bytes.trim_prefix("\u{feff}".as_bytes());
-    let mut done = HashSet::new();
+    let mut results = HashMap::new();
     for line in serde_json::Deserializer::from_slice(text).into_iter() {
-        let (id, _): (u32, Output) = line?;
-        done.insert(id);
+        let line: Line = line?;
+        results.insert(line.id, line);
     }
-    Ok(done)
+    Ok(results)
 }
 
 /// Opens the results for appending, and makes sure that the next result begins a line.

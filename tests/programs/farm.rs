@@ -334,6 +334,42 @@ fn a_file_system_without_locks_is_not_taken_for_a_second_boss() {
 }
 
 #[test]
+fn an_edited_task_runs_again_and_the_last_line_with_its_id_has_its_result() {
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0; 3]);
+    assert_eq!(farm.run(), [1, 2, 3]);
+    // The first number needs all its digits, and the second one undoes the edit.
+    for seconds in [0.012_345_678_901_234_567, 0.0] {
+        farm.write_tasks(&[0.0, seconds, 0.0]);
+        assert_eq!(farm.run(), [2]);
+        let line = json!([2, format!("slept for {seconds} s"), {"id": 2, "seconds": seconds}]);
+        assert_eq!(farm.results().last(), Some(&line));
+    }
+}
+
+#[test]
+fn a_task_keeps_its_result_if_only_its_spelling_changes() {
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0, 0.01]);
+    assert_eq!(farm.run(), [1, 2]);
+    farm.site.write(TASKS, r#"[{"seconds": 1e-2, "id": 2}, {"seconds": 0, "id": 1}]"#);
+    assert!(farm.run().is_empty());
+}
+
+#[test]
+fn the_result_of_another_type_of_task_does_not_count() {
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0]);
+    farm.site.write(RESULTS, format!("{}\n", json!([1, {"bytes": 7}, {"id": 1, "path": "a"}])));
+    assert_eq!(farm.run(), [1]);
+}
+
+#[test]
+fn a_line_without_a_task_counts_by_its_id() {
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0; 3]);
+    farm.site.write(RESULTS, "[1,\"slept for 0.5 s\"]\n[3,\"slept for 1 s\"]\n");
+    assert_eq!(farm.run(), [2]);
+    assert_eq!(farm.done(), [1, 2, 3]);
+}
+
+#[test]
 fn a_last_line_without_a_newline_is_dropped_if_it_does_not_parse() {
     let half_lines =
         ["[2,\"do", "[2,{\"1", "[2,\"done\",{\"seconds\":0.", "\0\0\0", "[2,\"do\0\0\0"];
