@@ -16,13 +16,13 @@
 //!
 //! | mishap | consequence |
 //! |---|---|
-//! | a server stops gracefully | It waits 8 s for its tasks, and leaves slower ones to run again. For those, set [`Service::stop_timeout`] |
+//! | a server stops gracefully | It waits for its running tasks, however long they take, unless you set [`Service::stop_timeout`]. If a worker is lost meanwhile, the boss gives up after 8 s without a result |
 //! | a worker crashes or is cut off | Its tasks go to the end of the queue. Each gets [`MAX_ATTEMPTS`] in one run |
 //! | the boss crashes | The next run does the tasks that have no result |
 //! | the power fails, or you edit the results during a run | The boss does not call `fsync`, and an editor overwrites what it has not read. The next run repeats the tasks whose results are missing |
 //! | a task fails or panics | The boss prints the error, and leaves the task to the next run |
 //! | a worker fails every task | There is no backoff, so it takes most tasks of a run. Stop or repair it |
-//! | a task hangs | There is no time limit, so it keeps its slot until you restart its worker, which the boss names |
+//! | a task hangs | There is no time limit, so it keeps its slot and holds up a graceful stop. Kill its worker, which the boss names |
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::fs::{self, File, TryLockError};
