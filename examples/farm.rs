@@ -16,7 +16,7 @@
 //!
 //! | mishap | consequence |
 //! |---|---|
-//! | a server stops gracefully | It waits for its running tasks, however long they take, unless you set [`Service::stop_timeout`]. If a worker is lost meanwhile, the boss gives up after 8 s without a result |
+//! | a server stops gracefully | It waits for its running tasks, however long they take, unless you set [`Service::stop_timeout`] |
 //! | a worker crashes or is cut off | Its tasks go to the end of the queue. Each gets [`MAX_ATTEMPTS`] in one run |
 //! | the boss crashes | The next run does the tasks that have no result |
 //! | the power fails, or you edit the results during a run | The boss does not call `fsync`, and an editor overwrites what it has not read. The next run repeats the tasks whose results are missing |
