@@ -52,7 +52,7 @@ fn needs_escape(character: char) -> bool {
 
 /// Shortens a text to at most `max_bytes`, by replacing its middle with `…`. An error that quotes a
 /// long input often names its cause only at the end, as in "expected u32".
-pub(crate) fn shortened(text: impl Display, max_bytes: usize) -> String {
+pub fn shortened(text: impl Display, max_bytes: usize) -> String {
     let text = text.to_string();
     if text.len() <= max_bytes {
         return text;

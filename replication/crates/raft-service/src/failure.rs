@@ -4,9 +4,10 @@ use std::fmt::Display;
 
 use axum::http::StatusCode;
 use raft_replica::ProposeError;
+use raft_replica::raft_cluster::shortened;
 use serde::Serialize;
 
-/// The maximum length of `Failure::detail`, in characters. A limit is needed because a decoder's
+/// The maximum length of `Failure::detail`, in bytes. A limit is needed because a decoder's
 /// error message may quote a large part of the request.
 const MAX_DETAIL: usize = 512;
 
@@ -57,8 +58,7 @@ impl Failure {
     /// Creates a failure that tells the client that no command was applied. Use the method
     /// `applied` to override that.
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
-        let detail = detail.to_string().chars().take(MAX_DETAIL).collect();
-        Self { code, detail, applied: Applied::No }
+        Self { code, detail: shortened(detail, MAX_DETAIL), applied: Applied::No }
     }
 
     pub(crate) fn applied(self, applied: Applied) -> Self {
@@ -174,6 +174,14 @@ mod tests {
         let data = directory.path().join("data");
         let replica = Replica::start(&Config::local(1), Pid::new(1), data, Sink).unwrap();
         replica.submit(&Bytes::from(vec![0; 9 << 20])).unwrap_err()
+    }
+
+    #[test]
+    fn a_long_detail_keeps_the_cause_at_its_end() {
+        let error = serde_json::from_value::<u32>("x".repeat(5_000).into()).unwrap_err();
+        let detail = Failure::new(Code::Malformed, error).detail;
+        assert!(detail.starts_with("invalid type") && detail.ends_with("expected u32"), "{detail}");
+        assert_eq!(detail.len(), MAX_DETAIL);
     }
 
     #[test]

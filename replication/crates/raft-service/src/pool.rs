@@ -10,10 +10,11 @@ use std::{io, panic, thread};
 
 use async_task::{Runnable, Task};
 use crossbeam_channel::{Sender, unbounded};
+use raft_replica::raft_cluster::shortened;
 
-/// The maximum length of a logged panic message, in characters. A limit is needed because the
+/// The maximum length of a logged panic message, in bytes. A limit is needed because the
 /// message may quote a large request.
-const MAX_PANIC_CHARS: usize = 4_096;
+const MAX_PANIC_BYTES: usize = 4_096;
 
 thread_local! {
     static IS_IN_POOL: Cell<bool> = const { Cell::new(false) };
@@ -130,7 +131,7 @@ pub(crate) fn log_panics_of_requests() {
         // Replace control characters. The message may quote a client's input, and a line break in
         // that input would let the client forge log lines.
         let message = panic.to_string().replace(char::is_control, " ");
-        let mut report: String = message.chars().take(MAX_PANIC_CHARS).collect();
+        let mut report = shortened(message, MAX_PANIC_BYTES);
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
             report = format!("{report}\n{backtrace}");
