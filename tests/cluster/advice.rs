@@ -1,8 +1,10 @@
 //! Follows the advice of the documentation, in the situations in which a mistake in it would go
 //! unnoticed. Each test names the place of its advice.
 
+mod pipeline;
 mod registration;
 mod repeats;
+mod upgrades;
 mod whole_cluster;
 
 use std::collections::{HashMap, VecDeque};
