@@ -18,11 +18,15 @@ pub(super) fn run(
 ) {
     let _running = shared.tasks.enter(task);
     let mut serving = Serving { shared, task, handler };
+    let has_failed = || shared.has_failed.load(Ordering::Relaxed);
     while let Some(envelope) = shared.inbox.next() {
-        serving.handle(envelope);
-        // This loop only saves time, because `next` copies each envelope several times.
-        while let Ok(envelope) = shared.inbox.try_next() {
-            serving.handle(envelope);
+        // A copy of every message would slow down the services that never fail.
+        let copy = has_failed().then(|| envelope.clone());
+        serving.handle(envelope, copy);
+        // This loop only saves time, because `next` moves each envelope several times.
+        while !has_failed() {
+            let Ok(envelope) = shared.inbox.try_next() else { break };
+            serving.handle(envelope, None);
         }
     }
 }
@@ -34,14 +38,13 @@ struct Serving<'a, F> {
 }
 
 impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
+    /// Calls the handler. If that fails on a one-way message, the error of `run` gets the `copy`.
     #[inline(always)]
-    fn handle(&mut self, envelope: Envelope) {
+    fn handle(&mut self, envelope: Envelope, copy: Option<Envelope>) {
         if envelope.is_question() {
             return self.handle_question(&envelope);
         }
         let from = envelope.from;
-        // A copy of every message would slow down the services that never fail.
-        let copy = self.shared.has_failed.load(Ordering::Relaxed).then(|| envelope.clone());
         // The `Display` of the error is the application's code too.
         let handle =
             || (self.handler)(envelope).map_err(|error| Failure::error(self.describe(from), error));
