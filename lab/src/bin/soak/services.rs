@@ -8,10 +8,10 @@
 //! 4. The recovery: calls must soon succeed again at the offered rate.
 //! 5. All services stop, and the [`ledger`] of the round is audited.
 
-mod bursts;
 mod cluster;
 mod faults;
 mod ledger;
+mod load;
 pub mod program;
 
 use std::collections::BTreeMap;
@@ -22,10 +22,10 @@ use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
 use lab::console::log;
 
-use bursts::Burst;
 use cluster::{Cluster, pid_of};
 use faults::{Fault, Repair};
 use ledger::{Ledger, STOP_TIMEOUT};
+use load::Burst;
 use program::Request;
 
 const SERVERS: usize = 4;

@@ -10,9 +10,9 @@ use lab::network::Impairment;
 use nix::sys::signal::Signal;
 
 use super::SERVERS;
-use super::bursts::Burst;
 use super::cluster::{Cluster, Target, pid_of};
-use super::program::{Kind, Order, Request};
+use super::load::{Burst, Kind, Order};
+use super::program::Request;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {

@@ -16,11 +16,8 @@ use raft_cluster::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::bursts::Burst;
 use super::ledger::{Entry, Id, Outcome};
-
-/// The pause between two calls of one kind.
-pub const CALL_INTERVAL: Duration = Duration::from_millis(100);
+use super::load::{Burst, CALL_INTERVAL, Kind, Order};
 
 /// With one thread for a blocking kind of call, a slow answer would lower the offered rate.
 const THREADS_PER_KIND: usize = 5;
@@ -62,42 +59,6 @@ pub enum Request {
     SendLast(Pid, Vec<Burst>),
     /// Creates no more load, and flushes the messages.
     Quiet,
-}
-
-/// The ways to make a call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kind {
-    Ask,
-    AskAny,
-    FailFast,
-    Caller,
-    /// A `Caller` with a short timeout.
-    Hasty,
-    /// A `Caller` without results.
-    Detached,
-}
-
-impl Kind {
-    pub const ALL: [Self; 6] =
-        [Self::Ask, Self::AskAny, Self::FailFast, Self::Caller, Self::Hasty, Self::Detached];
-
-    pub fn timeout(self) -> Duration {
-        Duration::from_millis(if self == Self::Hasty { 300 } else { 6_000 })
-    }
-}
-
-/// What a handler does with a question or a message.
-#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub enum Order {
-    Succeed,
-    Fail,
-    Panic,
-    /// This server declines, and any other succeeds.
-    DeclineAt(Pid),
-    /// The message costs the service this much time, however many handlers it has.
-    Take(Duration),
-    /// The handler never returns if its service is stopping.
-    HangInStop,
 }
 
 type Payload = (Id, Order);

@@ -1,12 +1,50 @@
-//! The bursts of messages that the services send each other.
+//! The calls and messages that the services send each other.
 //!
 //! With the default options, an inbox holds 4,096 messages or 8 MiB, and a send window 8 MiB.
 
 use std::time::Duration;
 
+use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::program::Order;
+/// The pause between two calls of one kind.
+pub const CALL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The ways to make a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    Ask,
+    AskAny,
+    FailFast,
+    Caller,
+    /// A `Caller` with a short timeout.
+    Hasty,
+    /// A `Caller` without results.
+    Detached,
+}
+
+impl Kind {
+    pub const ALL: [Self; 6] =
+        [Self::Ask, Self::AskAny, Self::FailFast, Self::Caller, Self::Hasty, Self::Detached];
+
+    pub fn timeout(self) -> Duration {
+        Duration::from_millis(if self == Self::Hasty { 300 } else { 6_000 })
+    }
+}
+
+/// What a handler does with a question or a message.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub enum Order {
+    Succeed,
+    Fail,
+    Panic,
+    /// This server declines, and any other succeeds.
+    DeclineAt(Pid),
+    /// The message costs the service this much time, however many handlers it has.
+    Take(Duration),
+    /// The handler never returns if its service is stopping.
+    HangInStop,
+}
 
 /// Equal messages that leave without a pause.
 #[derive(Clone, Copy, Serialize, Deserialize)]
