@@ -12,6 +12,7 @@ mod cluster;
 mod faults;
 mod ledger;
 mod load;
+mod process;
 pub mod program;
 
 use std::collections::BTreeMap;
@@ -21,8 +22,10 @@ use std::{array, thread};
 use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
 use lab::console::log;
+use nix::sys::signal::Signal;
 
-use cluster::{Cluster, pid_of};
+use crate::Workload;
+use cluster::{Cluster, Target, pid_of};
 use faults::{Fault, Repair};
 use ledger::{Ledger, STOP_TIMEOUT};
 use load::Burst;
@@ -43,7 +46,7 @@ const MAX_RECOVERY: Duration = Duration::from_secs(20);
 pub fn soak(end: Instant, first_seed: u64) -> Result<()> {
     let mut seed = first_seed;
     loop {
-        let mut cluster = Cluster::start(seed)?;
+        let mut cluster = Cluster::start(Workload::Services, seed)?;
         let summary = run_round(&mut cluster, &mut Rng::with_seed(seed))
             .inspect_err(|_| cluster.print_journal())
             .with_context(|| format!("the round with seed {seed} has failed"))?;
@@ -60,7 +63,7 @@ fn run_round(cluster: &mut Cluster, random: &mut Rng) -> Result<String> {
     let long_stop = restart_with_backlog(cluster, random)?;
     let fault_count = inject_faults(cluster, random)?;
     let recovery = recover(cluster)?;
-    cluster.finish()?;
+    finish(cluster)?;
     let summary = cluster.ledger().audit()?;
     Ok(format!(
         "a stop of {} s, {fault_count} faults, recovered in {} s; {summary}",
@@ -70,12 +73,12 @@ fn run_round(cluster: &mut Cluster, random: &mut Rng) -> Result<String> {
 }
 
 fn restart_each(cluster: &mut Cluster, random: &mut Rng) -> Result<()> {
-    cluster.await_ready()?;
+    cluster.run_until("the services to connect", Ledger::are_connected)?;
     for at in 0..SERVERS {
         cluster.run_for(Duration::from_millis(random.u64(100..800)))?;
         faults::request_stop(cluster, at, random)?;
         cluster.await_exit(at)?;
-        cluster.await_ready()?;
+        cluster.run_until("the services to connect", Ledger::are_connected)?;
     }
     settle(cluster, Ledger::audit_rolling_restart).context("the rolling restart has failed")
 }
@@ -96,7 +99,7 @@ fn restart_with_backlog(cluster: &mut Cluster, random: &mut Rng) -> Result<Durat
     cluster.note(&format!("server {} gets a backlog, and has {results}", pid_of(stopping)))?;
     cluster.request(stopping, &Request::SendLast(pid_of(reader), last_bursts));
     cluster.request(sender, &Request::Send(pid_of(stopping), vec![Burst::BACKLOG]));
-    cluster.await_slow_message()?;
+    cluster.run_until("a slow message", |ledger| ledger.last_slow_message().is_some())?;
     cluster.run_for(Duration::from_secs(1))?;
 
     let began = Instant::now();
@@ -166,4 +169,17 @@ fn recover(cluster: &mut Cluster) -> Result<Duration> {
         let busy_until = cluster.ledger().last_slow_message().map_or(began, |at| at.max(began));
         ensure!(busy_until.elapsed() < MAX_RECOVERY, "{delay:.0?} after the faults, {shortfall}");
     }
+}
+
+/// Ends the load, and then all services.
+fn finish(cluster: &mut Cluster) -> Result<()> {
+    // A service that loses messages to one that has stopped would fail, which excuses losses.
+    for at in 0..SERVERS {
+        cluster.request(at, &Request::Quiet);
+    }
+    cluster.run_until("the end of the load", Ledger::have_all_flushed)?;
+    for at in 0..SERVERS {
+        cluster.signal(at, Signal::SIGTERM, Target::Process)?;
+    }
+    (0..SERVERS).try_for_each(|at| cluster.await_exit(at))
 }

@@ -17,16 +17,19 @@ use lab::worker::{self, Worker};
 use nix::sys::signal::Signal;
 use parking_lot::{Mutex, MutexGuard};
 use raft_cluster::Pid;
+use serde::Serialize;
 use tempfile::NamedTempFile;
 
 use super::SERVERS;
 use super::ledger::Ledger;
-use super::program::{Request, Setup};
+use super::process::Setup;
 use crate::Workload;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 pub struct Cluster {
+    /// Selects the program of the processes.
+    workload: Workload,
     /// The latest process of each server.
     processes: Vec<Process>,
     machines: Vec<Machine>,
@@ -56,13 +59,14 @@ pub fn pid_of(at: usize) -> Pid {
 }
 
 impl Cluster {
-    pub fn start(seed: u64) -> Result<Self> {
+    pub fn start(workload: Workload, seed: u64) -> Result<Self> {
         let machines = network::machines(SERVERS)?;
         let mut servers = Servers::at(machines.iter().map(Machine::url));
         if seed % 2 == 1 {
             servers = servers.with_keys();
         }
         let mut cluster = Self {
+            workload,
             processes: Vec::new(),
             machines,
             servers,
@@ -95,7 +99,7 @@ impl Cluster {
             command.args(["1h", &worker::program()]);
         }
         command.process_group(0).stderr(File::options().append(true).open(&self.journal)?);
-        let spawn = || Worker::spawn_by(command, &Workload::Services);
+        let spawn = || Worker::spawn_by(command, &self.workload);
         let mut worker = self.machines[at].namespace.enter(spawn)?;
 
         let pid = pid_of(at);
@@ -150,7 +154,7 @@ impl Cluster {
         }
     }
 
-    pub fn request(&mut self, at: usize, request: &Request) {
+    pub fn request(&mut self, at: usize, request: &impl Serialize) {
         if let Some(worker) = &mut self.processes[at].worker {
             // The process may just have ended, and the audit judges its exit.
             let _ = worker.send(request);
@@ -161,36 +165,13 @@ impl Cluster {
         try_poll("an exit", || self.has_ended(at), |has| *has).map(drop)
     }
 
-    /// Waits until each process has run a question of each other one.
-    pub fn await_ready(&mut self) -> Result<()> {
-        let is_ready = || {
+    /// Restarts the processes that end, until the ledger meets a condition.
+    pub fn run_until(&mut self, what: &str, is_met: impl Fn(&Ledger) -> bool) -> Result<()> {
+        let observe = || {
             self.restart_ended()?;
-            Ok(self.ledger().are_connected())
+            Ok(is_met(&self.ledger()))
         };
-        try_poll("the services to connect", is_ready, |is| *is).map(drop)
-    }
-
-    /// Waits until a handler has begun the first slow message of the round.
-    pub fn await_slow_message(&self) -> Result<()> {
-        let last = || Ok(self.ledger().last_slow_message());
-        try_poll("a slow message", last, Option::is_some).map(drop)
-    }
-
-    /// Ends the load, and then all services.
-    pub fn finish(&mut self) -> Result<()> {
-        // A service that loses messages to one that has stopped would fail, which excuses losses.
-        for at in 0..SERVERS {
-            self.request(at, &Request::Quiet);
-        }
-        let is_quiet = || {
-            self.restart_ended()?;
-            Ok(self.ledger().have_all_flushed())
-        };
-        try_poll("the end of the load", is_quiet, |is| *is)?;
-        for at in 0..SERVERS {
-            self.signal(at, Signal::SIGTERM, Target::Process)?;
-        }
-        (0..SERVERS).try_for_each(|at| self.await_exit(at))
+        try_poll(what, observe, |is| *is).map(drop)
     }
 
     pub fn note(&self, text: &str) -> Result<()> {

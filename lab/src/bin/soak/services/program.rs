@@ -1,23 +1,20 @@
 //! The process of one service. It reports all that it does as [`Entry`]s of the ledger.
 
-use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
-use std::{panic, process, thread};
+use std::{panic, thread};
 
 use anyhow::Result;
-use crossbeam_channel::{Receiver, tick, unbounded};
-use lab::servers::{Servers, secret_key};
-use lab::worker;
+use crossbeam_channel::{Receiver, tick};
 use parking_lot::Mutex;
 use raft_cluster::{
-    AskError, BoxError, Caller, Envelope, FlushError, Loss, Monitor, NoAnswer, Pid, Scope, Service,
-    Stop,
+    AskError, BoxError, Caller, Envelope, FlushError, Monitor, NoAnswer, Pid, Scope, Stop,
 };
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Entry, Id, Outcome};
 use super::load::{Burst, CALL_INTERVAL, Kind, Order};
+use super::process::{Setup, forward_requests, record, run_service};
 
 /// With one thread for a blocking kind of call, a slow answer would lower the offered rate.
 const THREADS_PER_KIND: usize = 5;
@@ -38,14 +35,6 @@ const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REFUSAL: &str = "the question asks for an error";
 
 #[derive(Serialize, Deserialize)]
-pub struct Setup {
-    pub servers: Servers,
-    pub pid: Pid,
-    /// The number of this process in its round.
-    pub process: usize,
-}
-
-#[derive(Serialize, Deserialize)]
 pub enum Request {
     /// Lists all servers, except this one.
     Reload { without: Option<Pid> },
@@ -64,22 +53,16 @@ pub enum Request {
 type Payload = (Id, Order);
 
 pub fn run(setup: &Setup) -> Result<()> {
-    let stop = Stop::on_signals()?;
-    let mut service = Service::new(&setup.servers.config()?, setup.pid, stop.clone());
-    if setup.servers.has_keys() {
-        service = service.options(|server| server.secret_key(secret_key(setup.pid)));
-    }
     let state = &State {
         setup,
-        stop,
+        stop: Stop::on_signals()?,
         next_number: AtomicU32::new(0),
         is_quiet: AtomicBool::new(false),
         sending: Mutex::default(),
         last_bursts: Mutex::default(),
     };
     let requests = forward_requests();
-    let result = service.run(|service| {
-        record(&Entry::Started);
+    run_service(setup, &state.stop, |service| {
         let program = Program { service, state };
         program.spawn_load(requests);
         if setup.pid.as_u32().is_multiple_of(2) {
@@ -94,30 +77,7 @@ pub fn run(setup: &Setup) -> Result<()> {
             program.send_bursts(peer, &bursts)?;
         }
         Ok(())
-    });
-    record(&Entry::Returned);
-    if let Err(error) = result {
-        let mut losses = error.report.iter().flat_map(|report| &report.losses);
-        if losses.any(|loss| matches!(loss, Loss::Unread { .. })) {
-            record(&Entry::LeftUnread);
-        }
-        io::stderr().write_all(format!("server {} has failed: {error}\n", setup.pid).as_bytes())?;
-        process::exit(1);
-    }
-    Ok(())
-}
-
-fn forward_requests() -> Receiver<Request> {
-    let (sender, requests) = unbounded();
-    thread::spawn(move || {
-        loop {
-            // The panic ends a process whose parent is gone.
-            let request = worker::request().expect("the parent runs");
-            // A service that stops takes no more requests.
-            let _ = sender.send(request);
-        }
-    });
-    requests
+    })
 }
 
 /// Records each time that the peers have acknowledged more, until the process exits.
@@ -133,10 +93,6 @@ fn record_deliveries(monitor: Monitor) {
             before = now;
         }
     });
-}
-
-fn record(entry: &Entry) {
-    worker::notify(entry).expect("the parent runs");
 }
 
 struct State<'a> {
