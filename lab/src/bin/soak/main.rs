@@ -33,12 +33,15 @@ enum Workload {
     Messages,
     /// Services that call each other, and are stopped by signals and failures
     Services,
+    /// Only the part of `services` that restarts the stages of a pipeline
+    Pipeline,
 }
 
 fn main() -> Result<()> {
     match worker::role()? {
         Some(Workload::Messages) => messages::server::run(&worker::request()?),
         Some(Workload::Services) => services::program::run(&worker::request()?),
+        Some(Workload::Pipeline) => services::stage::run(&worker::request()?),
         None => soak(&Args::parse()),
     }
 }
@@ -49,7 +52,8 @@ fn soak(args: &Args) -> Result<()> {
     log(&format!("seed {seed}"));
     match args.workload {
         Workload::Messages => messages::soak(end, &mut Rng::with_seed(seed)),
-        Workload::Services => services::soak(end, seed),
+        Workload::Services => services::soak(end, seed, &[services::PIPELINE, services::MESH]),
+        Workload::Pipeline => services::soak(end, seed, &[services::PIPELINE]),
     }
 }
 

@@ -107,13 +107,19 @@ impl Cluster {
         self.note(&format!("server {pid} starts as process {number}"))?;
         let ledger = Arc::clone(&self.ledger);
         worker.subscribe(move |entry| ledger.lock().record(number, entry, Instant::now()));
-        worker.send(&Setup { servers: self.servers.clone(), pid, process: number })?;
+        let first_record = self.ledger().records.produced;
+        worker.send(&Setup {
+            servers: self.servers.clone(),
+            pid,
+            process: number,
+            first_record,
+        })?;
         try_poll("a start", || Ok(self.ledger().has_started(number)), |has| *has)?;
         Ok(Process { worker: Some(worker), number })
     }
 
     /// Notes the exit of a server's process, and returns whether it has ended.
-    fn has_ended(&mut self, at: usize) -> Result<bool> {
+    pub fn has_ended(&mut self, at: usize) -> Result<bool> {
         let Process { worker, number } = &mut self.processes[at];
         let number = *number;
         let Some(running) = worker else { return Ok(true) };

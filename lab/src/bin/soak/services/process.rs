@@ -19,6 +19,8 @@ pub struct Setup {
     pub pid: Pid,
     /// The number of this process in its cluster.
     pub process: usize,
+    /// The number at which the source of a pipeline goes on.
+    pub first_record: i64,
 }
 
 /// Runs a service with the default options. Exits the process with 1 if the service fails.
