@@ -131,10 +131,13 @@ impl Cluster {
         Ok(true)
     }
 
-    fn restart_ended(&mut self) -> Result<()> {
+    /// Restarts the processes that have ended, and kills those whose stop hangs.
+    fn supervise(&mut self) -> Result<()> {
         for at in 0..SERVERS {
             if self.has_ended(at)? {
                 self.processes[at] = self.start_process(at)?;
+            } else if self.ledger().needs_kill(self.processes[at].number, Instant::now()) {
+                self.signal(at, Signal::SIGKILL, Target::Group)?;
             }
         }
         Ok(())
@@ -144,7 +147,7 @@ impl Cluster {
         let end = Instant::now() + time;
         while Instant::now() < end {
             thread::sleep(POLL_INTERVAL);
-            self.restart_ended()?;
+            self.supervise()?;
         }
         Ok(())
     }
@@ -171,10 +174,10 @@ impl Cluster {
         try_poll("an exit", || self.has_ended(at), |has| *has).map(drop)
     }
 
-    /// Restarts the processes that end, until the ledger meets a condition.
+    /// Supervises the processes until the ledger meets a condition.
     pub fn run_until(&mut self, what: &str, is_met: impl Fn(&Ledger) -> bool) -> Result<()> {
         let observe = || {
-            self.restart_ended()?;
+            self.supervise()?;
             Ok(is_met(&self.ledger()))
         };
         try_poll(what, observe, |is| *is).map(drop)

@@ -23,7 +23,8 @@ pub enum Fault {
     FailHandler,
     /// Slow messages fill the inbox, and the service is then stopped.
     Backlog,
-    /// The same, but a handler hangs in the middle of the backlog.
+    /// The same, but a handler hangs in the middle of the backlog. The cluster kills the process,
+    /// unless its stop gives up because of another fault.
     Hang,
     Stall,
     Overload,

@@ -71,8 +71,8 @@ impl Burst {
     /// Exceeds an inbox by so much that its last message gets in only after 10 s.
     pub const SLOW_FLOOD: Self = Self { padding: 256 << 10, ..Self::slow(132, 100) };
 
-    /// Blocks all handlers for almost 7 s: well beyond the linger time, but within a stop's timeout.
-    pub const PAUSE: Self = Self::slow(3, 2_300);
+    /// Blocks all handlers for 15 s: well beyond the linger time and the 8 s of a stop in trouble.
+    pub const PAUSE: Self = Self::slow(3, 5_000);
 
     pub const fn of(len: usize, order: Order) -> Self {
         Self { len, order, padding: 0 }

@@ -1,7 +1,7 @@
 //! Four services call each other and exchange messages, while these steps happen:
 //!
 //! 1. A rolling restart, which must fail no call and no stop.
-//! 2. A restart with a backlog that outlasts the stop's timeout, which must lose nothing.
+//! 2. A restart with a backlog that outlasts the 8 s of a stop in trouble, which must lose nothing.
 //! 3. Random [`faults`], which overlap.
 //! 4. The recovery: calls must soon succeed again at the offered rate.
 //! 5. All services stop, and the [`Ledger`] is audited.
@@ -17,7 +17,7 @@ use nix::sys::signal::Signal;
 use super::SERVERS;
 use super::cluster::{Cluster, Target, pid_of};
 use super::faults::{self, Fault, Repair};
-use super::ledger::{Ledger, STOP_TIMEOUT};
+use super::ledger::{Ledger, TROUBLE_TIMEOUT};
 use super::load::Burst;
 use super::program::Request;
 
@@ -26,7 +26,7 @@ const MAX_SETTLING: Duration = Duration::from_secs(10);
 
 const TIME_OF_FAULTS: Duration = Duration::from_secs(20);
 
-/// Enough for a stop that began with the last fault and takes its whole time, and for a restart.
+/// Enough for a stop that began with the last fault and times out or is killed, and for a restart.
 /// It counts from the last slow message, if the faults have left a backlog.
 const MAX_RECOVERY: Duration = Duration::from_secs(20);
 
@@ -62,11 +62,10 @@ fn restart_with_backlog(cluster: &mut Cluster, random: &mut Rng) -> Result<Durat
     let mut servers: [usize; SERVERS] = array::from_fn(|at| at);
     random.shuffle(&mut servers);
     let [sender, stopping, reader, _] = servers;
+    // The inbox closes before the results leave, and the sender must still wait for the exit.
     let (results, last_bursts) = match random.u8(..3) {
         0 => ("no results", vec![]),
-        // Each delivery renews the timeout.
         1 => ("results for a slow reader", vec![Burst::SLOW_FLOOD]),
-        // The service closes its inbox, and the sender must still wait for its exit.
         _ => ("results for a reader that pauses", vec![Burst::PAUSE, Burst::FLOOD]),
     };
     cluster.note(&format!("server {} gets a backlog, and has {results}", pid_of(stopping)))?;
@@ -84,7 +83,7 @@ fn restart_with_backlog(cluster: &mut Cluster, random: &mut Rng) -> Result<Durat
     let duration = began.elapsed();
 
     settle(cluster, Ledger::audit_lossless).context("the restart with a backlog has failed")?;
-    ensure!(duration > STOP_TIMEOUT, "the backlog has lasted for only {duration:?}");
+    ensure!(duration > TROUBLE_TIMEOUT, "the backlog has lasted for only {duration:?}");
     Ok(duration)
 }
 

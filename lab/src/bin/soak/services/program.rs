@@ -8,7 +8,8 @@ use anyhow::Result;
 use crossbeam_channel::{Receiver, tick};
 use parking_lot::Mutex;
 use raft_cluster::{
-    AskError, BoxError, Caller, Envelope, FlushError, Monitor, NoAnswer, Pid, Scope, Stop,
+    AskError, BoxError, Caller, Envelope, FlushError, Monitor, NoAnswer, PeerState, PeerStats, Pid,
+    Scope, Stop,
 };
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +31,7 @@ const BURST_INTERVAL: Duration = Duration::from_millis(500);
 /// How many further calls an overload adds in each [`CALL_INTERVAL`]: four times a peer's capacity.
 const OVERLOAD_CALLS: usize = 60;
 
-const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STATS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const REFUSAL: &str = "the question asks for an error";
 
@@ -63,6 +64,7 @@ pub fn run(setup: &Setup) -> Result<()> {
     };
     let requests = forward_requests();
     run_service(setup, &state.stop, |service| {
+        record_slow_peers(service.monitor.clone(), state.stop.clone());
         let program = Program { service, state };
         program.spawn_load(requests);
         if setup.pid.as_u32().is_multiple_of(2) {
@@ -85,12 +87,25 @@ fn record_deliveries(monitor: Monitor) {
     let count = move || monitor.stats().peers.iter().map(|peer| peer.acknowledged).sum::<u64>();
     let mut before = count();
     thread::spawn(move || {
-        for _ in tick(DELIVERY_POLL_INTERVAL) {
+        for _ in tick(STATS_POLL_INTERVAL) {
             let now = count();
             if now > before {
                 record(&Entry::Delivered);
             }
             before = now;
+        }
+    });
+}
+
+/// Records each time that the stop waits for a peer that is up, until the process exits.
+fn record_slow_peers(monitor: Monitor, stop: Stop) {
+    let is_slow =
+        |peer: &PeerStats| peer.state == PeerState::Up && peer.oldest_unacknowledged.is_some();
+    thread::spawn(move || {
+        for _ in tick(STATS_POLL_INTERVAL) {
+            if stop.is_requested() && monitor.stats().peers.iter().any(is_slow) {
+                record(&Entry::AwaitsSlowPeer);
+            }
         }
     });
 }
@@ -141,7 +156,7 @@ impl<'scope> Program<'scope, '_> {
                 panic::resume_unwind(Box::new("the sender asks for a panic"))
             }
             Order::HangInStop if self.state.stop.is_requested() => {
-                record(&Entry::Failed);
+                record(&Entry::Hung);
                 loop {
                     thread::park();
                 }
