@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Sender;
 
-use crate::id::{IncarnationNumber, Pid};
+use crate::id::Pid;
 use crate::message::Envelope;
 use crate::threads::clock::FOREVER;
 use crate::time::Time;
@@ -47,14 +47,11 @@ pub(crate) struct Waits {
 ///
 /// A flush or an outbox that gives up does not end the holdup, because the application may be about
 /// to try again. Nor does a fragment, because each process in a crash loop would acknowledge it anew.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Holdup {
     pub(crate) peer: Pid,
-    /// The peer's process at the beginning of the holdup.
-    pub(crate) process: Option<IncarnationNumber>,
     pub(crate) lasted: Duration,
-    /// Whether that process is still up, if only to drain or to shut down. Its successor does not
-    /// count, because a healthy one has an empty inbox, and takes a message at once.
+    /// Whether the peer is up, if only to drain or to shut down, and is not in a crash loop.
     pub(crate) is_up: bool,
 }
 

@@ -58,7 +58,7 @@ fn given_up(fixed_timeout: Option<Duration>) -> Watchdog {
 /// Peer 3 is up, and takes a message in each `interval`.
 fn slow_reader(interval: Duration, time: Duration) -> Waits {
     let lasted = Duration::from_nanos_u128(time.as_nanos() % interval.as_nanos());
-    let holdup = Holdup { peer: Pid::new(3), process: None, lasted, is_up: true };
+    let holdup = Holdup { peer: Pid::new(3), lasted, is_up: true };
     Waits { holdups: vec![holdup], ..Waits::default() }
 }
 

@@ -156,6 +156,19 @@ fn a_peer_that_restarts_after_a_long_drain_has_not_used_up_the_time_for_trouble(
     assert_succeeds(site, |site| drop(site.read(THREE, 1)));
 }
 
+/// Server 1 fills the inbox of the new process, before server 2 reaches it.
+#[test]
+fn the_next_process_of_a_peer_may_pause_too() {
+    let site = &mut stop_with_tasks(1);
+    site.drain(THREE, LONG);
+    site.run_for(HEARTBEAT, fill_outbox);
+    restart(site, THREE, HEARTBEAT, |_| {});
+    site.stall(TWO, THREE, HEARTBEAT);
+    site.send(ONE, Envelope::to(THREE, "this fills the inbox"));
+    site.run_for(SLOW_PEER_TIMEOUT / 2, |_| {});
+    assert_succeeds(site, |site| drop(site.read(THREE, 1)));
+}
+
 #[test]
 fn a_dead_peer_that_has_held_up_an_outbox_leaves_eight_seconds_after_each_message() {
     let site = &mut stop_with_tasks(3);
@@ -182,8 +195,9 @@ fn a_flush_that_keeps_timing_out_at_a_dead_peer_is_trouble() {
 }
 
 #[test]
-fn a_call_that_has_waited_in_vain_is_trouble() {
+fn a_call_that_has_waited_in_vain_is_trouble_from_then_on() {
     let site = &mut stop_with_tasks(1);
+    site.run_for(TROUBLE_TIMEOUT * 2, |_| {});
     site.kill(THREE);
     let _results = call(site, THREE);
     let cause = "nothing moved for 8 s after a call to peer 3 got no answer";
