@@ -441,14 +441,13 @@ impl Table {
                 self.backlog.wake_all();
             }
         }
-        missed.first().copied()
+        missed.iter().copied().find(|pid| self.peers.contains_key(pid))
     }
 
     /// Names the peers that calls are waiting for, as in "peer 3 and peer 4".
     pub(crate) fn awaited_peers(&self) -> Option<String> {
         let heads = self.backlog.parked.keys().take(self.work_budget);
-        let wanted =
-            heads.filter_map(|head| self.calls.get(&head.call())?.awaited_peer(&self.peers));
+        let wanted = heads.filter_map(|it| self.calls.get(&it.call())?.awaited_peer(&self.peers));
         let asked = self.peers.iter().filter(|(_, peer)| !peer.in_flight.is_empty());
         let pids: BTreeSet<Pid> = wanted.chain(asked.map(|(pid, _)| *pid)).collect();
         pids.iter().map(|pid| format!("peer {pid}")).reduce(|all, next| format!("{all} and {next}"))

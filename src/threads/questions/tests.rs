@@ -210,6 +210,21 @@ fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() 
 }
 
 #[test]
+fn a_stop_misses_a_peer_only_for_a_timeout_within_it_and_only_while_that_peer_is_listed() {
+    let bench = Bench::new();
+    let time_out = || {
+        let (call, _) = bench.start(None, &[PEER], "pay 5".into());
+        bench.table().time_out(call);
+    };
+    time_out();
+    assert_eq!(bench.table().watch(ms(100)), None);
+    time_out();
+    assert_eq!(bench.table().watch(ms(100)), Some(PEER));
+    bench.table().remove(PEER);
+    assert_eq!(bench.table().watch(ms(100)), None);
+}
+
+#[test]
 fn a_refusal_ends_a_call_that_has_other_candidates() {
     let bench = Bench::new();
     bench.bring_up(OTHER, FIRST);
