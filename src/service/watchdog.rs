@@ -37,7 +37,8 @@ const GRACE: Duration = Duration::from_secs(1);
 /// The state of the application's code.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Work {
-    /// The messages in the inbox, plus those on which a handler has failed.
+    /// The messages in the inbox, plus those on which a handler has failed. Once the stop has given
+    /// up, the inbox is empty.
     pub(crate) unhandled: usize,
     /// Whether `serve` runs, or the inbox holds messages.
     pub(crate) is_handling: bool,
@@ -68,7 +69,8 @@ pub(crate) struct Watchdog {
     /// The time since then, without the waits for a peer that is up.
     troubled_for: Duration,
     gave_up_at: Option<Duration>,
-    saved_at: Duration,
+    /// The last time since then at which the application had a reason to go on.
+    busy_at: Duration,
 }
 
 impl Watchdog {
@@ -82,10 +84,14 @@ impl Watchdog {
         self.now += step;
         if let Some(gave_up_at) = self.gave_up_at {
             let may_save = work.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
-            if work.is_saving && may_save && self.fixed_timeout.is_none() {
-                self.saved_at = self.now;
+            // A handler that has kept failing is likely to return, as from a timeout of its database.
+            // An exit would lose the messages that the error of `run` can hand over.
+            let may_fail = work.unhandled > 0 && self.now < gave_up_at + TROUBLE_TIMEOUT;
+            let is_busy = work.is_saving && may_save || work.is_handling && may_fail;
+            if is_busy && self.fixed_timeout.is_none() {
+                self.busy_at = self.now;
             }
-            let stuck_at = self.saved_at.max(gave_up_at + LAST_DECLINES) + GRACE;
+            let stuck_at = self.busy_at.max(gave_up_at + LAST_DECLINES) + GRACE;
             return (self.now - step < stuck_at && stuck_at <= self.now).then_some(Alarm::Stuck);
         }
         let cause = match self.fixed_timeout {

@@ -95,9 +95,18 @@ fn after_a_failure_deliveries_count_only_for_the_inbox_and_the_last_messages() {
 
 #[test]
 fn code_that_outlasts_the_stop_is_stuck_unless_it_saves() {
-    let work = Work { is_signalled: true, ..FAILED };
+    let work = Work { unhandled: 0, is_signalled: true, ..FAILED };
     assert_eq!(run_alone(&mut given_up(None), work), Some((seconds(1.5), Alarm::Stuck)));
     assert_eq!(run_alone(&mut given_up(None), Work { is_signalled: true, ..SAVING }), None);
+}
+
+#[test]
+fn a_handler_that_has_kept_failing_gets_eight_seconds_for_its_last_attempt() {
+    assert_eq!(run_alone(&mut given_up(None), FAILED), Some((seconds(8.9), Alarm::Stuck)));
+    let has_returned = Work { is_handling: false, ..FAILED };
+    assert_eq!(run_alone(&mut given_up(None), has_returned), Some((seconds(1.5), Alarm::Stuck)));
+    let fixed = &mut given_up(Some(HOUR / 2));
+    assert_eq!(run_alone(fixed, FAILED), Some((seconds(1.5), Alarm::Stuck)));
 }
 
 #[test]

@@ -205,6 +205,15 @@ fn a_call_that_has_waited_in_vain_is_trouble_from_then_on() {
 }
 
 #[test]
+fn a_call_that_times_out_is_trouble() {
+    let site = &mut stop_with_tasks(1);
+    let (caller, _results) = site.server(TWO).asker.as_ref().unwrap().calls();
+    caller.start((), &[THREE], "", LONG);
+    let cause = "nothing moved for 8 s after a call to peer 3 got no answer";
+    assert_gives_up(site, cause, LONG + TROUBLE_TIMEOUT, |_| {});
+}
+
+#[test]
 fn an_answer_ends_the_trouble_with_a_peer() {
     let site = &mut stop_with_tasks(1);
     site.kill(THREE);

@@ -3,7 +3,8 @@
 //! The simulation checks the times. Here, the stop's own log paces the work. Its lines come 5 s apart,
 //! and the third one follows any deadline of 8 s.
 
-use std::time::Duration;
+use std::iter;
+use std::time::{Duration, Instant};
 
 use harness::BOUND;
 use raft_cluster::crossbeam_channel::{bounded, unbounded};
@@ -17,19 +18,23 @@ fn state_of(line: &Value) -> Option<&str> {
     state.contains("messages left").then_some(state)
 }
 
+/// Returns the lines of the next minute. A stop that waits for ever also logs for ever.
+fn lines(log: &Receiver<Value>) -> impl Iterator<Item = Value> {
+    let deadline = Instant::now() + BOUND;
+    iter::repeat_with(move || log.recv_deadline(deadline).expect("the awaited line comes"))
+}
+
 /// Returns the next line in which the stop says what it waits for.
 fn next_state(log: &Receiver<Value>) -> String {
-    loop {
-        let line = log.recv_timeout(BOUND).unwrap();
+    let state = lines(log).find_map(|line| {
         assert!(!is_warning(&line, "server 1 is stuck"), "{line}");
-        if let Some(state) = state_of(&line) {
-            return state.to_owned();
-        }
-    }
+        state_of(&line).map(str::to_owned)
+    });
+    state.unwrap()
 }
 
 fn await_warning(log: &Receiver<Value>, text: &str) {
-    while !is_warning(&log.recv_timeout(BOUND).unwrap(), text) {}
+    assert!(lines(log).any(|line| is_warning(&line, text)));
 }
 
 fn texts(envelopes: &[Envelope]) -> Vec<&str> {
@@ -113,15 +118,13 @@ fn failures_are_no_progress_and_the_error_has_their_messages_and_the_unread_ones
     let messages = ["1", "2", "3", "4", "5", "6", "7", "8", "9"];
     stage.deliver(messages);
     release.send(()).unwrap();
-    loop {
-        let line = log.recv_timeout(BOUND).unwrap();
-        if is_warning(&line, "server 1 is stuck in the handler") {
-            break;
-        }
+    for line in lines(&log).take_while(|line| !is_warning(line, "server 1 gives up its stop")) {
         if state_of(&line).is_some() {
             release.send(()).unwrap();
         }
     }
+    // The handler's last attempt may take longer than stuck code.
+    next_state(&log);
     drop(release);
 
     let error = running.result().unwrap_err();
