@@ -38,7 +38,8 @@ impl Stop {
     ///   loses the inbox as a crash does. Other signals after the first are ignored, because wrappers
     ///   such as `timeout` and `npm start` repeat them.
     /// - A service with this stop exits the process if its stop has
-    ///   [given up](crate::Service#progress), and your code still runs.
+    ///   [given up](crate::Service#progress), and your code still runs. That also ends any other
+    ///   service in the process.
     ///
     /// In a container, call it before a slow setup, because process 1 misses the signals that it
     /// does not handle yet. After a signal during the setup, the service does not start.
