@@ -8,8 +8,9 @@
 //! can run twice, even at the same time, and must be safe to repeat.
 //!
 //! A result is a line `[id, output, task]`. Only the last line with an id counts, and only if its
-//! task equals the one in `tasks.json`, so a task that you edit runs again. The boss does not notice
-//! changes to [`perform`] or to the files that a task reads: delete the results to start over.
+//! task equals the one in `tasks.json`, so a task that you edit runs again. The boss does not
+//! notice changes to [`perform`] or to the files that a task reads: delete the results to start
+//! over.
 //!
 //! To run each server as a process of its own, list them in `config.json`, and pass a pid. The boss
 //! is 1, and all others are workers, which run until you stop them.

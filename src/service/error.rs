@@ -22,8 +22,8 @@ pub struct ServiceError {
     /// The final report, with the undelivered messages, which you can still save. It is `None` if
     /// the server has not started.
     pub report: Option<Box<FinalReport>>,
-    /// The [ordinary](Envelope::is_ordinary) messages that a handler began after the service's first
-    /// failure, and failed on. They precede `unread`, and part of their work may be done.
+    /// The [ordinary](Envelope::is_ordinary) messages that a handler began after the service's
+    /// first failure, and failed on. They precede `unread`, and part of their work may be done.
     pub failed: Vec<Envelope>,
     /// The ordinary messages that have stayed in the inbox, in order. They
     /// are acknowledged, so nobody will send them again.

@@ -16,7 +16,8 @@ pub(super) struct StopLog<'a> {
 }
 
 impl<'a> StopLog<'a> {
-    /// Logs the beginning. If the stop outlasts `usual_time`, the log warns once that it may be killed.
+    /// Logs the beginning. If the stop outlasts `usual_time`, the log warns once that it may be
+    /// killed.
     pub(super) fn begin(shared: &'a Shared, usual_time: Option<Duration>) -> Self {
         shared.log.stopping(if shared.stop.is_signalled() {
             "stopping; press Ctrl-C to quit at once"

@@ -18,8 +18,8 @@ use crate::threads::drain::{Holdup, Waits};
 /// A stop that is broken from its beginning thus fits into the 10 s that Docker usually allows.
 pub(crate) const TROUBLE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A healthy reader can pause for long. For example, a relay in front of a slow peer waits until its
-/// window frees a whole batch.
+/// A healthy reader can pause for long. For example, a relay in front of a slow peer waits until
+/// its window frees a whole batch.
 const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a save may go on after the stop has given up, unless a signal shows that somebody else
@@ -84,8 +84,8 @@ impl Watchdog {
         self.now += step;
         if let Some(gave_up_at) = self.gave_up_at {
             let may_save = work.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
-            // A handler that has kept failing is likely to return, as from a timeout of its database.
-            // An exit would lose the messages that the error of `run` can hand over.
+            // A handler that has kept failing is likely to return, as from a timeout of its
+            // database. An exit would lose the messages that the error of `run` can hand over.
             let may_fail = work.unhandled > 0 && self.now < gave_up_at + TROUBLE_TIMEOUT;
             let is_busy = work.is_saving && may_save || work.is_handling && may_fail;
             if is_busy && self.fixed_timeout.is_none() {

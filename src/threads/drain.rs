@@ -37,7 +37,8 @@ pub(super) struct Drain {
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     pub(crate) holdups: Vec<Holdup>,
-    /// A peer for which a call has waited in vain during the drain, and which has not answered since.
+    /// A peer for which a call has waited in vain during the drain, and which has not answered
+    /// since.
     pub(crate) missed: Option<Pid>,
     /// The peers that open calls wait for, in words.
     pub(crate) called: Option<String>,
@@ -46,7 +47,8 @@ pub(crate) struct Waits {
 /// A peer that has held up an outbox, a flush or the last messages, and has taken no message since.
 ///
 /// A flush or an outbox that gives up does not end the holdup, because the application may be about
-/// to try again. Nor does a fragment, because each process in a crash loop would acknowledge it anew.
+/// to try again. Nor does a fragment, because each process in a crash loop would acknowledge it
+/// anew.
 #[derive(Debug)]
 pub(crate) struct Holdup {
     pub(crate) peer: Pid,
@@ -67,7 +69,8 @@ impl Drain {
         }
     }
 
-    /// Returns until when an outbox may wait for a peer that has been away or stopping `since` then.
+    /// Returns until when an outbox may wait for a peer that went away, or began to exit, at
+    /// `since`.
     pub(super) fn outbox_waits_until(&self, since: Time) -> Time {
         let time_to_return = if self.is_fixed { Duration::ZERO } else { TIME_TO_RETURN };
         self.lingers_until.max(since + time_to_return)

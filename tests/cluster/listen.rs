@@ -117,7 +117,8 @@ fn the_datagram_socket_of_another_program_fails_the_start() {
     assert!(error.to_string().contains("another program uses this address"), "{error}");
 }
 
-/// Linux fails a `connect` to such a socket with `EPERM`, which is not about the file's permissions.
+/// Linux fails a `connect` to such a socket with `EPERM`, which is not about the file's
+/// permissions.
 #[test]
 fn a_connected_datagram_socket_is_not_blamed_on_another_user() {
     let cluster = Cluster::new(2);

@@ -23,7 +23,8 @@ const LONG: Duration = Duration::from_secs(100);
 const THREE_IS_SLOW: &str = "peer 3 is up, but took nothing for 60 s";
 const THREE_IS_AWAY: &str = "peer 3 is away or keeps restarting, and took nothing for 8 s";
 
-/// Returns three servers with small inboxes and windows. Server 2 has begun to stop with these tasks.
+/// Returns three servers with small inboxes and windows. Server 2 has begun to stop with these
+/// tasks.
 fn stop_with_tasks(tasks: usize) -> Site {
     let mut site = Site::with_options(3, |options| {
         options.inbox_capacity = if options.own == TWO { 10 } else { 1 };

@@ -143,8 +143,7 @@ fn servers_that_stop_together_wait_for_each_other_only_for_the_linger_time() {
         world.process(TWO).write_to(ONE);
         world.run_for(HEARTBEAT / 5);
         drain(world, TWO, DRAIN_TIMEOUT);
-        // Each is a stuck peer for the other, which prolongs its drain by one heartbeat interval.
-        world.end_within(HEARTBEAT + LINGER + HEARTBEAT / 2);
+        world.end_within(LINGER + HEARTBEAT / 2);
         assert!(world.audit.pending(one, TWO) > 0 && world.audit.pending(two, ONE) > 0);
     });
 }

@@ -427,8 +427,8 @@ impl Table {
         }
     }
 
-    /// Lets another `step` of a drain without a fixed deadline pass, in which calls wait only briefly
-    /// for an absent peer. Returns a peer that is missed.
+    /// Lets another `step` of a drain without a fixed deadline pass, in which calls wait only
+    /// briefly for an absent peer. Returns a peer that is missed.
     pub(crate) fn watch(&mut self, step: Duration) -> Option<Pid> {
         let missed = self.missed.get_or_insert_default();
         for (pid, peer) in &mut self.peers {

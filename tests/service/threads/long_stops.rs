@@ -1,7 +1,7 @@
 //! Stops with the default timeout that outlast 8 s.
 //!
-//! The simulation checks the times. Here, the stop's own log paces the work. Its lines come 5 s apart,
-//! and the third one follows any deadline of 8 s.
+//! The simulation checks the times. Here, the stop's own log paces the work. Its lines come 5 s
+//! apart, and the third one follows any deadline of 8 s.
 
 use std::iter;
 use std::time::{Duration, Instant};

@@ -72,7 +72,8 @@ impl Process {
                 waits.lingered = Duration::ZERO;
                 waits.exits.clear();
             }
-            // A drained process may take any time to exit, unless its predecessors have used that up.
+            // A drained process may take any time to exit, unless its predecessors have used that
+            // up.
             let earlier = waits.exits.iter().filter(|(it, _)| Some(**it) != peer.process());
             let may_take_long = peer.has_begun_drain()
                 && peer.linger_stage(own_time) == LingerStage::Stopping

@@ -18,7 +18,8 @@ pub(super) struct Supervision {
     handled_at: Time,
     /// When each peer last acknowledged something new. Every delivery changes that.
     progressed_at: Vec<Time>,
-    /// When the stop last had a reason to go on: the application ran, or one of those times changed.
+    /// When the stop last had a reason to go on: the application ran, or one of those times
+    /// changed.
     active_at: Time,
 }
 
