@@ -45,7 +45,10 @@ fn texts(envelopes: &[Envelope]) -> Vec<&str> {
 fn a_stop_waits_for_a_long_call_says_so_and_warns_once_of_a_kill() {
     let stage = Stage::new();
     let (running, log) = Running::start_with_log(stage.service_with_default_stop(), |service| {
-        service.serve(|_| Ok(drop(service.asker.ask(CLIENT, "store", BOUND)?)));
+        service.serve(|_| {
+            service.asker.ask(CLIENT, "store", BOUND)?;
+            Ok(())
+        });
         Ok(())
     });
     stage.deliver(["first", "second"]);

@@ -2,13 +2,14 @@
 //!
 //! These bounds hold for any application. The tests in `long_stops.rs` have the exact times.
 
+use crossbeam_channel::Receiver;
+
 use super::application::Deadline;
 use super::ending::LAST_FRAMES;
 use super::state::Process;
 use crate::service::watchdog::Work;
 use crate::tests::sim::plan::{HEARTBEAT, NEVER, SLOW_PEER_TIMEOUT, TROUBLE_TIMEOUT};
 use crate::tests::sim::supervisor::Supervisor;
-use crate::threads::output::Output;
 use crate::time::Time;
 
 pub(super) struct Supervision {
@@ -53,7 +54,7 @@ impl Process {
         else {
             return;
         };
-        let unhandled = self.app.inbox.as_ref().map_or(0, |inbox| inbox.len());
+        let unhandled = self.app.inbox.as_ref().map_or(0, Receiver::len);
         if unhandled < supervision.unhandled {
             supervision.unhandled = unhandled;
             supervision.handled_at = now;
@@ -73,7 +74,7 @@ impl Process {
         let waited = now - supervision.handled_at;
         let promised = if cause.contains("is up") { SLOW_PEER_TIMEOUT } else { TROUBLE_TIMEOUT };
         assert!(waited + HEARTBEAT / 4 >= promised, "{} gives up in {waited:?}: {cause}", self.id);
-        let lacks_ack = Output::links(output).any(|link| link.streams().has_unacknowledged());
+        let lacks_ack = output.links().any(|link| link.streams().has_unacknowledged());
         let has_evidence = has_ended || lacks_ack || self.app.asking.asked > 0;
         assert!(has_evidence, "{} gives up on its application: {cause}", self.id);
 
