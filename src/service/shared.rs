@@ -115,7 +115,12 @@ impl Shared {
 
     /// Joins the server, and returns the result of `run`.
     pub(super) fn shut_down(self) -> Result<(), ServiceError> {
-        let ending = self.server.shutdown();
+        // A plain `shutdown` excuses a returned message whose event was taken, even by our log.
+        let ending = if self.allows_returned {
+            self.server.shutdown()
+        } else {
+            self.server.shutdown_strictly()
+        };
 
         let failures = mem::take(&mut *self.failures.lock());
         let mut parts = Vec::new();
@@ -130,13 +135,7 @@ impl Shared {
         let inbox_loss = self.inbox.loss();
         parts.extend(inbox_loss.map(|loss| loss.to_string()));
         let mut report = match ending {
-            Ok(report) => {
-                // The server excuses a returned message whose event was taken, even by our log.
-                let is_lost =
-                    |loss: &&Loss| !self.allows_returned && matches!(loss, Loss::Returned { .. });
-                parts.extend(report.losses.iter().filter(is_lost).map(Loss::to_string));
-                Box::new(report)
-            }
+            Ok(report) => Box::new(report),
             Err(error) => {
                 parts.push(with_causes(&error));
                 error.report

@@ -532,6 +532,35 @@ fn a_returned_message_fails_the_run_unless_a_handler_is_declared_to_take_it() {
 }
 
 #[test]
+fn the_error_counts_the_messages_returned_before_the_stop_too_unless_that_is_allowed() {
+    for (is_allowed, expected) in [(false, "3 messages to 3"), (true, "1 message to 3")] {
+        let stage = Stage::new();
+        let (note, returns) = unbounded();
+        let mut service = stage.service().on_event(move |_, event| {
+            if let Event::Returned { .. } = event {
+                note.send(())?;
+            }
+            Ok(())
+        });
+        if is_allowed {
+            service = service.allow_returned();
+        }
+        let running = Running::start(service, |service| {
+            let send = || service.outbox.send(Envelope::to(THREE, "to nobody"));
+            send()?;
+            send()?;
+            ignore_messages(service)?;
+            Ok(send()?)
+        });
+        for _ in 0..2 {
+            returns.recv_timeout(BOUND).unwrap();
+        }
+        let error = stage.stop(running).unwrap_err();
+        assert!(error.to_string().starts_with(expected), "{error}");
+    }
+}
+
+#[test]
 fn a_handler_of_events_can_tell_a_returned_order_from_a_heartbeat() {
     let stage = Stage::new();
     let (keep, kept) = unbounded();

@@ -166,6 +166,13 @@ impl Tally {
         self.counts[entry.0].lost += 1;
     }
 
+    /// Records that the application has sent none of the messages again.
+    pub(crate) fn count_all_as_lost(&mut self) {
+        for count in &mut self.counts {
+            count.lost = count.total;
+        }
+    }
+
     pub(crate) fn total(&self) -> Vec<Loss> {
         self.losses(|count| count.total)
     }
