@@ -65,14 +65,18 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
     }
 
     fn warn_of_loss(&self, event: &Event) {
-        let advice = match event {
-            Event::Returned {
-                reason: ReturnReason::PeerDown | ReturnReason::InboxClosed, ..
-            } => {
-                ". To wait longer for a peer that is away, raise `Builder::linger`, or set \
-                 `OnOutage::Wait`"
-            }
-            _ => "",
+        let is_peer_away = matches!(
+            event,
+            Event::Returned { reason: ReturnReason::PeerDown | ReturnReason::InboxClosed, .. }
+        );
+        let advice = if !is_peer_away {
+            ""
+        } else if self.scope.shared.stop.is_requested() {
+            ". A stop waits only briefly for a peer that is away, so restart one server at a time, \
+             and stop senders before their receivers"
+        } else {
+            ". To wait longer for a peer that is away, raise `Builder::linger`, or set \
+             `OnOutage::Wait`"
         };
         if let Some(line) = self.losses.admit(format_args!("is losing messages: {event}{advice}")) {
             self.scope.shared.log.warn(&line);

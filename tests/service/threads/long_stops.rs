@@ -6,7 +6,7 @@
 use std::iter;
 use std::time::{Duration, Instant};
 
-use harness::BOUND;
+use harness::{BOUND, wait_until};
 use raft_cluster::crossbeam_channel::{bounded, unbounded};
 use raft_cluster::{BoxError, Envelope, Receiver, Scope};
 use serde_json::Value;
@@ -101,9 +101,48 @@ fn a_stop_that_gives_up_its_last_messages_names_the_cause() {
     let error = running.result().unwrap_err().to_string();
     assert!(error.starts_with("peer 2 has not acknowledged 1 message"), "{error}");
     assert!(
-        error.ends_with("peer 2 is away or keeps restarting, and took nothing for 8 s"),
+        error.ends_with("peer 2 is away or keeps restarting, and took no message for 8 s"),
         "{error}"
     );
+}
+
+#[test]
+fn a_stop_that_loses_messages_advises_the_order_of_stops_and_no_longer_linger_time() {
+    let stage = Stage::new();
+    let service = stage.service_with_default_stop().options(|server| server.window(1_000));
+    let (release, gate) = bounded(0);
+    let (running, log) = Running::start_with_log(service, move |service| {
+        service.serve(|_| Ok(()));
+        for _ in 0..3 {
+            service.outbox.send(Envelope::to(CLIENT, vec![0; 1_000]))?;
+        }
+        Ok(gate.recv()?)
+    });
+    stage.deliver(["hello"]);
+    stage.client.shutdown().unwrap();
+    stage.stop.request();
+
+    let warning = lines(&log).find(|line| is_warning(line, "server 1 is losing messages"));
+    let warning = warning.unwrap().to_string();
+    assert!(warning.contains("one server at a time") && !warning.contains("linger"), "{warning}");
+    release.send(()).unwrap();
+    running.result().unwrap_err();
+}
+
+#[test]
+fn the_error_has_the_later_messages_on_which_the_handler_has_panicked() {
+    let stage = Stage::new();
+    let running = Running::start(stage.service(), |service| {
+        wait_until(|| service.inbox.len() == 4);
+        service.serve(|envelope| match &*envelope.msg {
+            b"good" => Ok(()),
+            b"panic" => panic!("as ordered"),
+            _ => Err("a bad message".into()),
+        });
+        Ok(())
+    });
+    stage.deliver(["first failure", "panic", "good", "bad"]);
+    assert_eq!(texts(&running.result().unwrap_err().failed), ["panic", "bad"]);
 }
 
 #[test]
