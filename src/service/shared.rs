@@ -12,9 +12,10 @@ use crate::service::latch::Latch;
 use crate::service::log::{Log, Throttle};
 use crate::service::stop::Stop;
 use crate::service::tasks::{Task, Tasks};
+use crate::service::watchdog::Cause;
 use crate::sync::Mutex;
 use crate::text::with_causes;
-use crate::{Asker, BoxError, Envelope, Flusher, Loss, Mailbox, Monitor, Server};
+use crate::{Asker, BoxError, Envelope, Flusher, Mailbox, Monitor, Server};
 
 pub(super) struct Shared {
     pub(super) server: Server,
@@ -36,7 +37,7 @@ pub(super) struct Shared {
     closure_thread: ThreadId,
     pub(super) has_failed: AtomicBool,
     /// Why the stop has given up. If that has only cut its goodbye short, it is no failure.
-    pub(super) cause_of_timeout: Mutex<Option<String>>,
+    pub(super) cause_of_timeout: Mutex<Option<Cause>>,
     pub(super) log: Log,
     pub(super) refusal_lines: Throttle,
     pub(super) skip_lines: Throttle,
@@ -144,7 +145,7 @@ impl Shared {
         if parts.is_empty() {
             return Ok(());
         }
-        parts.extend(self.cause_of_timeout.lock().take());
+        parts.extend(self.cause_of_timeout.lock().map(|cause| cause.to_string()));
         report.losses.extend(inbox_loss);
         self.stop.has_failed.store(true, Ordering::SeqCst);
         let unread = mem::take(&mut *self.inbox.unread.lock());

@@ -91,6 +91,12 @@ impl Stop {
         self.is_signalled() || self.requested.is_open()
     }
 
+    /// Returns a stop that a signal has requested, without touching the signals of the process.
+    #[cfg(test)]
+    pub(super) fn signalled() -> Self {
+        Self { signalled: Some(Arc::new(AtomicBool::new(true))), ..Self::new() }
+    }
+
     pub(super) fn is_signalled(&self) -> bool {
         self.signalled.as_ref().is_some_and(|flag| flag.load(Ordering::SeqCst))
     }

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use crate::Pid;
 use crate::service::shared::Shared;
+use crate::service::watchdog::SLOW_PEER_TIMEOUT;
 use crate::threads::drain::Waits;
 
 /// A stop that is shorter than this logs only its beginning.
@@ -44,6 +46,16 @@ impl<'a> StopLog<'a> {
                 self.describe(waits)
             ));
         }
+    }
+
+    pub(super) fn warn_of_slow_peer(&self, peer: Pid) {
+        self.shared.log.warn(&format!(
+            "keeps waiting in its stop for peer {peer}, which is running, but has taken no message \
+             for {} s. That peer may only be slow. Or it may hang, or wait to send to this server, \
+             which is a deadlock that only a kill ends. To limit this wait, set \
+             `Service::stop_timeout`",
+            SLOW_PEER_TIMEOUT.as_secs()
+        ));
     }
 
     fn describe(&self, waits: &Waits) -> String {

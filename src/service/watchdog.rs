@@ -1,26 +1,31 @@
 //! Decides when a stop gives up. It has no clock and no I/O, so that the simulation can drive it.
 //!
-//! By default, a stop waits unless it has evidence that something is broken, because the library
-//! cannot see the progress of the application's code. The first row that applies decides:
+//! By default, a stop waits unless it has evidence that something is broken. The library cannot see
+//! the progress of the application's code, nor tell a slow peer from a stuck one. So a running peer
+//! that takes nothing is no such evidence, and neither is a call that times out.
 //!
-//! | the stop waits | it gives up after this long without progress |
+//! | the stop waits for | it gives up after this long without progress |
 //! |---|---|
-//! | for a peer that is up | [`SLOW_PEER_TIMEOUT`] |
-//! | for a peer that is away, after a call has waited in vain, or after a failure | [`TROUBLE_TIMEOUT`] |
-//! | for the application | never |
+//! | the application's code, its calls, and a peer that is running | never |
+//! | a peer that is stopping too, since two stops can block each other | [`SLOW_PEER_TIMEOUT`] |
+//! | a peer that is away, or the goodbyes and optional messages | [`TROUBLE_TIMEOUT`] |
+//! | after a failure, the application's code | [`TROUBLE_TIMEOUT`] |
+//! | after a failure, any peer that is up | [`SLOW_PEER_TIMEOUT`] |
 //!
-//! *Progress* is a handled message, or a delivery that ends a [`Holdup`].
+//! If the stop waits for several peers, the longest of their times applies. *Progress* is a handled
+//! message, or a delivery that ends a [`Holdup`].
 
+use std::fmt;
 use std::time::Duration;
 
-use crate::threads::drain::{Holdup, Waits};
+use crate::id::Pid;
+use crate::threads::drain::Holdup;
 
-/// A stop that is broken from its beginning thus fits into the 10 s that Docker usually allows.
+/// A stop that waits for nothing but a dead peer thus ends before Docker's default of 10 s.
 pub(crate) const TROUBLE_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A healthy reader can pause for long. For example, a relay in front of a slow peer waits until
-/// its window frees a whole batch.
-const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(60);
+/// A healthy peer can take nothing for long, for example while it saves its state in its own stop.
+pub(super) const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a save may go on after the stop has given up, unless a signal shows that somebody else
 /// will end a process that hangs.
@@ -52,10 +57,53 @@ pub(crate) struct Work {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Alarm {
-    /// The stop gives up for this cause. This comes at most once.
-    GiveUp(String),
+    /// This peer is running, and has taken no message for the [`SLOW_PEER_TIMEOUT`]. The stop keeps
+    /// waiting for it. This comes at most once.
+    SlowPeer(Pid),
+    /// The stop gives up. This comes at most once.
+    GiveUp(Cause),
     /// The time that the application's code gets after that has just run out.
     Stuck,
+}
+
+/// Why a stop gives up. Its text says what the watchdog has measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    FixedTimeout,
+    StoppingPeer(Pid),
+    AwayPeer(Pid),
+    /// The application has ended, and the server only waits to say goodbye, or to deliver messages
+    /// that may be lost.
+    Goodbyes,
+    /// The application's code has run on for this long without handling a message.
+    CodeAfterFailure(Duration),
+    PeerAfterFailure(Pid),
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let slow = SLOW_PEER_TIMEOUT.as_secs();
+        let trouble = TROUBLE_TIMEOUT.as_secs();
+        match self {
+            Self::FixedTimeout => f.write_str("the `stop_timeout` is over"),
+            Self::StoppingPeer(peer) => {
+                write!(f, "peer {peer} is stopping too, and took no message for {slow} s")
+            }
+            Self::AwayPeer(peer) => write!(
+                f,
+                "peer {peer} is away or keeps restarting, and took no message for {trouble} s"
+            ),
+            Self::Goodbyes => {
+                write!(f, "only goodbyes and optional messages were left after {trouble} s")
+            }
+            Self::CodeAfterFailure(time) => {
+                write!(f, "the service has failed, and handled no message for {} s", time.as_secs())
+            }
+            Self::PeerAfterFailure(peer) => {
+                write!(f, "the service has failed, and peer {peer} took no message for {slow} s")
+            }
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -68,6 +116,7 @@ pub(crate) struct Watchdog {
     progressed_at: Duration,
     /// The time since then, without the waits for a peer that is up.
     troubled_for: Duration,
+    has_reported_slow_peer: bool,
     gave_up_at: Option<Duration>,
     /// The last time since then at which the application had a reason to go on.
     busy_at: Duration,
@@ -80,55 +129,75 @@ impl Watchdog {
     }
 
     /// Lets `step` pass, at the end of which the stop is in this state.
-    pub(crate) fn poll(&mut self, step: Duration, work: Work, waits: &Waits) -> Option<Alarm> {
+    pub(crate) fn poll(&mut self, step: Duration, work: Work, holdups: &[Holdup]) -> Option<Alarm> {
         self.now += step;
         if let Some(gave_up_at) = self.gave_up_at {
-            let may_save = work.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
-            // A handler that has kept failing is likely to return, as from a timeout of its
-            // database. An exit would lose the messages that the error of `run` can hand over.
-            let may_fail = work.unhandled > 0 && self.now < gave_up_at + TROUBLE_TIMEOUT;
-            let is_busy = work.is_saving && may_save || work.is_handling && may_fail;
-            if is_busy && self.fixed_timeout.is_none() {
-                self.busy_at = self.now;
-            }
-            let stuck_at = self.busy_at.max(gave_up_at + LAST_DECLINES) + GRACE;
-            return (self.now - step < stuck_at && stuck_at <= self.now).then_some(Alarm::Stuck);
+            return self.poll_stuck(step, work, gave_up_at).then_some(Alarm::Stuck);
         }
         let cause = match self.fixed_timeout {
-            Some(timeout) => (self.now >= timeout).then(|| "the `stop_timeout` is over".to_owned()),
-            None => self.poll_broken(step, work, waits),
+            Some(timeout) => (self.now >= timeout).then_some(Cause::FixedTimeout),
+            None => self.poll_broken(step, work, holdups),
         };
-        self.gave_up_at = cause.is_some().then_some(self.now);
-        cause.map(Alarm::GiveUp)
+        if let Some(cause) = cause {
+            self.gave_up_at = Some(self.now);
+            return Some(Alarm::GiveUp(cause));
+        }
+        self.poll_slow_peer(work, holdups).map(Alarm::SlowPeer)
     }
 
     /// Returns what is broken, once the stop has waited long enough for it.
-    fn poll_broken(&mut self, step: Duration, work: Work, waits: &Waits) -> Option<String> {
-        let slow = slow_peer(work, waits);
-        let trouble = trouble(work, waits);
-        if slow.is_none() {
-            self.troubled_for += step;
+    fn poll_broken(&mut self, step: Duration, work: Work, holdups: &[Holdup]) -> Option<Cause> {
+        let deciding = deciding_holdup(work, holdups);
+        self.measure(step, work, deciding);
+        let never = None;
+        let after_8_s = |cause| (self.troubled_for >= TROUBLE_TIMEOUT).then_some(cause);
+        let after_60_s =
+            |cause| (self.now >= self.progressed_at + SLOW_PEER_TIMEOUT).then_some(cause);
+
+        let is_healthy = !work.has_failed;
+        match deciding {
+            None if is_healthy && !work.has_ended => never,
+            Some(_) if is_healthy && holdups.iter().any(Holdup::is_running) => never,
+            Some(holdup) if is_healthy && holdup.is_up() => {
+                after_60_s(Cause::StoppingPeer(holdup.peer))
+            }
+            Some(holdup) if !holdup.is_up() => after_8_s(Cause::AwayPeer(holdup.peer)),
+            None if work.has_ended => after_8_s(Cause::Goodbyes),
+
+            // The service has failed.
+            None => after_8_s(Cause::CodeAfterFailure(TROUBLE_TIMEOUT)),
+            Some(holdup) if holdup.lasted >= SLOW_PEER_TIMEOUT => {
+                after_60_s(Cause::PeerAfterFailure(holdup.peer))
+            }
+            // The peer takes messages, but a thread sends them without end.
+            Some(_) => after_60_s(Cause::CodeAfterFailure(SLOW_PEER_TIMEOUT)),
         }
-        if work.unhandled < self.unhandled || slow.is_none() && trouble.is_none() {
-            self.unhandled = self.unhandled.min(work.unhandled);
+    }
+
+    /// Advances the two times without progress, or restarts them.
+    fn measure(&mut self, step: Duration, work: Work, deciding: Option<&Holdup>) {
+        match deciding {
+            Some(holdup) if holdup.is_up() => self.measure_peer(work, holdup),
+            None if !work.has_failed && !work.has_ended => self.note_progress(self.now),
+            _ => self.troubled_for += step,
+        }
+        if work.unhandled < self.unhandled {
+            self.unhandled = work.unhandled;
             self.note_progress(self.now);
         }
-        let Some(slow) = slow else {
-            return trouble.filter(|_| self.troubled_for >= TROUBLE_TIMEOUT);
-        };
+    }
+
+    fn measure_peer(&mut self, work: Work, holdup: &Holdup) {
         // A holdup begins anew after each delivery. But nobody else may end a service that has
         // failed, so a thread that sends without end must not keep it alive.
-        let began_at = self.now.saturating_sub(slow.lasted);
+        let began_at = self.now.saturating_sub(holdup.lasted);
         let counts = !work.has_failed || work.is_handling || work.has_ended;
         if counts && began_at > self.progressed_at {
             self.note_progress(began_at);
         }
-        if self.now < self.progressed_at + SLOW_PEER_TIMEOUT {
-            None
-        } else if slow.lasted < SLOW_PEER_TIMEOUT {
-            trouble
-        } else {
-            Some(format!("peer {} is up, but took nothing for 60 s", slow.peer))
+        // The minute begins only when this peer stops, or the service fails.
+        if holdup.is_running() && !work.has_failed {
+            self.progressed_at = self.now;
         }
     }
 
@@ -136,27 +205,43 @@ impl Watchdog {
         self.progressed_at = at;
         self.troubled_for = Duration::ZERO;
     }
-}
 
-/// Returns the holdup that decides, among those of peers that are up.
-///
-/// That is the longest one, because a thread that keeps sending to a healthy peer must not hide a
-/// stuck one. But the last messages are finite, and so worth waiting for while any peer takes them.
-fn slow_peer(work: Work, waits: &Waits) -> Option<&Holdup> {
-    let up = waits.holdups.iter().filter(|holdup| holdup.is_up);
-    if work.has_ended { up.min_by_key(|it| it.lasted) } else { up.max_by_key(|it| it.lasted) }
-}
-
-/// Describes the evidence that something is broken, if there is any.
-fn trouble(work: Work, waits: &Waits) -> Option<String> {
-    if let Some(Holdup { peer, .. }) = waits.holdups.iter().find(|holdup| !holdup.is_up) {
-        Some(format!("peer {peer} is away or keeps restarting, and took nothing for 8 s"))
-    } else if let Some(peer) = waits.missed {
-        Some(format!("nothing moved for 8 s after a call to peer {peer} got no answer"))
-    } else {
-        // After the application, only the goodbye and optional messages can be left here.
-        (work.has_failed || work.has_ended).then(|| "nothing moved for 8 s".to_owned())
+    /// Returns the first running peer that holds up a stop without a limit for long.
+    fn poll_slow_peer(&mut self, work: Work, holdups: &[Holdup]) -> Option<Pid> {
+        if self.has_reported_slow_peer || self.fixed_timeout.is_some() || work.has_failed {
+            return None;
+        }
+        let slow = holdups.iter().find(|it| it.is_running() && it.lasted >= SLOW_PEER_TIMEOUT)?;
+        self.has_reported_slow_peer = true;
+        Some(slow.peer)
     }
+
+    /// Returns whether the application's code has just used up its time after the stop gave up.
+    fn poll_stuck(&mut self, step: Duration, work: Work, gave_up_at: Duration) -> bool {
+        let may_save = work.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
+        // A handler that has kept failing is likely to return, as from a timeout of its
+        // database. An exit would lose the messages that the error of `run` can hand over.
+        let may_fail = work.unhandled > 0 && self.now < gave_up_at + TROUBLE_TIMEOUT;
+        let is_busy = work.is_saving && may_save || work.is_handling && may_fail;
+        if is_busy && self.fixed_timeout.is_none() {
+            self.busy_at = self.now;
+        }
+        let stuck_at = self.busy_at.max(gave_up_at + LAST_DECLINES) + GRACE;
+        self.now - step < stuck_at && stuck_at <= self.now
+    }
+}
+
+/// Returns the holdup by which the stop measures its progress. A peer that is away decides only if
+/// no other holds up the stop.
+///
+/// Among the peers that are up, the longest holdup decides, because a thread that keeps sending to
+/// a healthy peer must not hide a stuck one. But the last messages are finite, and so worth waiting
+/// for while any peer takes them.
+fn deciding_holdup(work: Work, holdups: &[Holdup]) -> Option<&Holdup> {
+    let up = holdups.iter().filter(|holdup| holdup.is_up());
+    let of_peer_that_is_up =
+        if work.has_ended { up.min_by_key(|it| it.lasted) } else { up.max_by_key(|it| it.lasted) };
+    of_peer_that_is_up.or(holdups.first())
 }
 
 #[cfg(test)]

@@ -14,7 +14,8 @@ use crate::threads::clock::FOREVER;
 use crate::time::Time;
 
 /// How long outboxes and calls wait in each absence of a peer, during a drain without a fixed
-/// deadline. That covers a quick restart, and lets a whole cluster stop within 10 s.
+/// deadline. That covers a quick restart. A longer wait would delay the save of each service when a
+/// whole cluster stops at once, and a supervisor's kill could then come first.
 pub(super) const TIME_TO_RETURN: Duration = Duration::from_secs(2);
 
 /// A drain, which bounds the rest of the server's life.
@@ -37,9 +38,6 @@ pub(super) struct Drain {
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     pub(crate) holdups: Vec<Holdup>,
-    /// A peer for which a call has waited in vain during the drain, and which has not answered
-    /// since.
-    pub(crate) missed: Option<Pid>,
     /// The peers that open calls wait for, in words.
     pub(crate) called: Option<String>,
 }
@@ -53,8 +51,27 @@ pub(crate) struct Waits {
 pub(crate) struct Holdup {
     pub(crate) peer: Pid,
     pub(crate) lasted: Duration,
-    /// Whether the peer is up, if only to drain or to shut down, and is not in a crash loop.
-    pub(crate) is_up: bool,
+    pub(crate) activity: PeerActivity,
+}
+
+/// What a peer is doing, which decides how long a stop waits for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PeerActivity {
+    Running,
+    /// The peer drains or shuts down, so only its next process can take a message.
+    Stopping,
+    /// The peer is away, or has not stayed for longer than it could in a crash loop.
+    Away,
+}
+
+impl Holdup {
+    pub(crate) fn is_running(&self) -> bool {
+        self.activity == PeerActivity::Running
+    }
+
+    pub(crate) fn is_up(&self) -> bool {
+        self.activity != PeerActivity::Away
+    }
 }
 
 impl Drain {

@@ -80,7 +80,7 @@ pub fn stops_beside_a_peer_that_never_reads(program: Program) {
     stop_beside_an_unresponsive_peer(program, running);
 }
 
-/// The stop would wait a minute for a peer that is up, so this kills the peer once 8 s are over.
+/// The stop waits for a running peer without a limit, so this kills the peer once 8 s are over.
 fn fail_stop_once_its_stuck_peer_dies(running: Running, peer: Peer, reason: &str) {
     running.process.signal(Signal::TERM);
     running.process.stderr.until("is still stopping");

@@ -8,7 +8,7 @@ use std::{env, io, thread};
 use harness::{BOUND, Finished, Process, Signal, Site, wait_until};
 use raft_cluster::{BoxError, Bytes, Envelope, Mailbox, Pid, Results, Scope, Server, Service};
 
-use crate::process::{command, complaints, divert_to, entries};
+use crate::process::{DEFAULT_STOP_VARIABLE, command, complaints, divert_to, entries};
 use crate::{ONE, THREE, TWO};
 
 const SERVICE: Pid = ONE;
@@ -267,6 +267,40 @@ fn a_stuck_thread_is_named_and_cannot_keep_the_process_alive() {
     let finished = stage.assert_exits_with(1);
     assert_eq!(finished.stdout, ["saved"]);
     assert_last_words(&finished, &["stuck in the thread at tests/service/mishaps.rs:"]);
+}
+
+#[test]
+fn the_default_stop_of_a_failed_service_saves_and_then_exits_despite_a_stuck_thread() {
+    let mut stage = Stage::new(&[(DEFAULT_STOP_VARIABLE, "")]);
+    stage.deliver(["hang-thread"]);
+    let _calls = stage.queue_behind("fail");
+    stage.release();
+    stage.service.stderr.until("gives up its stop, because the service has failed");
+
+    let finished = stage.assert_exits_with(1);
+    assert_complete(&finished);
+    assert_last_words(&finished, &["exits the process", "stuck in the thread at tests/service/"]);
+}
+
+#[test]
+fn the_default_stop_outlasts_a_call_that_times_out_and_exits_with_0() {
+    fn program(service: Service, _: Pid) -> Result<(), BoxError> {
+        Ok(service.run(|service| {
+            service.serve(|_| Ok(()));
+            service.asker.ask(CLIENT, "ping", Duration::from_millis(500)).unwrap_err();
+            io::stdin().lines().next();
+            println!("saved");
+            Ok(())
+        })?)
+    }
+    let mut stage = Stage::of(program, &[(DEFAULT_STOP_VARIABLE, "")]);
+    stage.deliver(["hello"]);
+    stage.begin_stop(Signal::TERM);
+    // The next line of the stop follows any deadline of 8 s.
+    stage.service.stderr.until("is still stopping");
+    stage.service.stderr.until("stopping; waits for the closure");
+    stage.release();
+    assert_eq!(stage.assert_exits_with(0).stdout.last().unwrap(), "saved");
 }
 
 #[test]

@@ -9,6 +9,9 @@ use raft_cluster::{BoxError, Config, Pid, SecretKey, Service, Stop};
 /// If this variable is set, a test runs the service with that pid instead.
 const PID_VARIABLE: &str = "SERVICE_PID";
 
+/// If this variable is set, the service has the default stop, instead of a generous timeout.
+pub const DEFAULT_STOP_VARIABLE: &str = "SERVICE_DEFAULT_STOP";
+
 /// Returns the command that starts the calling test's program as server `pid`.
 pub fn command(site: &Site, pid: Pid) -> Command {
     let mut command = site.command(env::current_exe().unwrap());
@@ -23,8 +26,10 @@ pub fn divert_to(program: fn(Service, Pid) -> Result<(), BoxError>) {
     let pid = pid.parse().unwrap();
     let config = Config::load("config.json").unwrap();
     let mut service = Service::new(&config, pid, Stop::on_signals().unwrap())
-        .stop_timeout(BOUND)
         .options(|server| server.peer_timeout(BOUND));
+    if env::var(DEFAULT_STOP_VARIABLE).is_err() {
+        service = service.stop_timeout(BOUND);
+    }
     // Only a site with TLS has this file.
     if let Ok(key) = SecretKey::load(format!("server-{pid}.key")) {
         service = service.options(|server| server.secret_key(key));

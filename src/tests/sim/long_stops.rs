@@ -10,18 +10,20 @@ use bytes::Bytes;
 use super::plan::{HEARTBEAT, LINGER, SLOW_PEER_TIMEOUT, TIME_TO_RETURN, TROUBLE_TIMEOUT};
 use super::site::{ONE, STEP, Site, THREE, TWO, kib};
 use crate::id::Pid;
+use crate::link::OnOutage;
 use crate::message::Envelope;
 use crate::no_answer::NoAnswer;
 use crate::report::Loss;
 use crate::server::Results;
+use crate::service::watchdog::Cause;
 use crate::tests::fixtures::ms;
 use crate::threads::ending::Ending;
 
 /// Longer than any of the stop's timeouts.
 const LONG: Duration = Duration::from_secs(100);
 
-const THREE_IS_SLOW: &str = "peer 3 is up, but took nothing for 60 s";
-const THREE_IS_AWAY: &str = "peer 3 is away or keeps restarting, and took nothing for 8 s";
+const THREE_IS_STOPPING: Cause = Cause::StoppingPeer(THREE);
+const THREE_IS_AWAY: Cause = Cause::AwayPeer(THREE);
 
 /// Returns three servers with small inboxes and windows. Server 2 has begun to stop with these
 /// tasks.
@@ -61,11 +63,11 @@ fn restart(site: &mut Site, pid: Pid, downtime: Duration, mut programs: impl FnM
 
 /// Checks that the stop gives up for this cause, after about this time.
 #[track_caller]
-fn assert_gives_up(site: &mut Site, cause: &str, time: Duration, programs: impl FnMut(&mut Site)) {
+fn assert_gives_up(site: &mut Site, cause: Cause, time: Duration, programs: impl FnMut(&mut Site)) {
     let began = site.now;
     let conclusion = site.await_end(TWO, programs);
     let took = site.now - began;
-    assert_eq!(site.causes.get(&TWO).map(String::as_str), Some(cause), "after {took:?}");
+    assert_eq!(site.causes.get(&TWO), Some(&cause), "after {took:?}");
     assert!((time - STEP * 10..time + HEARTBEAT * 2).contains(&took), "{took:?}");
     assert!(conclusion.error.is_some());
 }
@@ -116,34 +118,57 @@ fn a_stop_waits_for_a_call_that_takes_long() {
 }
 
 #[test]
-fn a_stop_waits_for_a_send_while_the_peer_takes_a_message_each_minute() {
+fn a_stop_waits_for_a_send_to_a_running_peer_that_takes_nothing() {
     let site = &mut stop_with_tasks(1);
-    site.run_for(LONG * 2, |site| {
-        fill_outbox(site);
-        read_slowly(site, THREE, SLOW_PEER_TIMEOUT - HEARTBEAT);
-    });
+    site.run_for(LONG * 2, fill_outbox);
     assert_succeeds(site, |site| drop(site.read(THREE, 1)));
 }
 
 #[test]
-fn a_peer_that_holds_up_an_outbox_gets_a_minute_even_if_it_drains() {
-    for drains in [false, true] {
-        let site = &mut stop_with_tasks(1);
-        if drains {
-            site.drain(THREE, LONG);
-        }
-        assert_gives_up(site, THREE_IS_SLOW, SLOW_PEER_TIMEOUT, fill_outbox);
-    }
+fn a_stop_waits_for_one_message_that_needs_minutes_on_a_slow_line() {
+    let site = &mut Site::new(3);
+    site.throttle(TWO, THREE, 7_000);
+    site.drain_as_service(TWO);
+    site.send(TWO, Envelope::to(THREE, kib(1_000)));
+    let took = assert_succeeds(site, |_| {});
+    assert!(took > SLOW_PEER_TIMEOUT * 2, "{took:?}");
 }
 
 #[test]
-fn deliveries_to_one_peer_do_not_hide_that_another_is_stuck() {
+fn a_peer_that_holds_up_an_outbox_gets_a_minute_from_its_own_drain() {
+    for running_for in [STEP, LONG] {
+        let site = &mut stop_with_tasks(1);
+        site.run_for(running_for, fill_outbox);
+        site.drain(THREE, LONG);
+        assert_gives_up(site, THREE_IS_STOPPING, SLOW_PEER_TIMEOUT, fill_outbox);
+    }
+}
+
+/// Each of the two servers waits to send to the other, which no longer takes anything.
+#[test]
+fn two_stops_that_block_each_other_both_end_after_a_minute() {
     let site = &mut stop_with_tasks(1);
+    site.drain_as_service(THREE);
+    let exchange = |site: &mut Site| {
+        fill_outbox(site);
+        while site.send(THREE, Envelope::to(TWO, "result")) {}
+    };
+    assert_gives_up(site, THREE_IS_STOPPING, SLOW_PEER_TIMEOUT, exchange);
+    assert!(site.await_end(THREE, exchange).error.is_some());
+}
+
+#[test]
+fn deliveries_to_one_peer_do_not_hide_that_another_is_stuck_in_its_stop() {
+    let site = &mut stop_with_tasks(1);
+    site.drain(THREE, LONG * 2);
     let to_one = site.server(TWO).outbox_to(ONE);
-    assert_gives_up(site, THREE_IS_SLOW, SLOW_PEER_TIMEOUT, |site| {
+    site.run_for(SLOW_PEER_TIMEOUT - HEARTBEAT * 10, |site| {
         fill_outbox(site);
         while to_one.try_send(Envelope::to(ONE, "copy")).is_ok() {}
         read_slowly(site, ONE, ms(300));
+    });
+    assert_gives_up(site, THREE_IS_STOPPING, HEARTBEAT * 10, |site| {
+        site.read(ONE, usize::MAX);
     });
 }
 
@@ -196,26 +221,27 @@ fn a_flush_that_keeps_timing_out_at_a_dead_peer_is_trouble() {
 }
 
 #[test]
-fn a_call_that_has_waited_in_vain_is_trouble_from_then_on() {
+fn a_stop_goes_on_after_a_call_has_waited_in_vain() {
     let site = &mut stop_with_tasks(1);
-    site.run_for(TROUBLE_TIMEOUT * 2, |_| {});
     site.kill(THREE);
-    let _results = call(site, THREE);
-    let cause = "nothing moved for 8 s after a call to peer 3 got no answer";
-    assert_gives_up(site, cause, TROUBLE_TIMEOUT, |_| {});
+    let results = call(site, THREE);
+    site.run_for(LONG, |_| {});
+    assert_matches!(result(&results), Err(NoAnswer::PeerGone { .. }));
+    assert_succeeds(site, |_| {});
 }
 
 #[test]
-fn a_call_that_times_out_is_trouble() {
+fn a_stop_goes_on_after_a_call_has_timed_out() {
     let site = &mut stop_with_tasks(1);
-    let (caller, _results) = site.server(TWO).asker.as_ref().unwrap().calls();
-    caller.start((), &[THREE], "", LONG);
-    let cause = "nothing moved for 8 s after a call to peer 3 got no answer";
-    assert_gives_up(site, cause, LONG + TROUBLE_TIMEOUT, |_| {});
+    let (caller, results) = site.server(TWO).asker.as_ref().unwrap().calls();
+    caller.start((), &[THREE], "ping", HEARTBEAT);
+    site.run_for(LONG, |_| {});
+    assert_matches!(result(&results), Err(NoAnswer::TimedOut { .. }));
+    assert_succeeds(site, |_| {});
 }
 
 #[test]
-fn an_answer_ends_the_trouble_with_a_peer() {
+fn a_peer_that_has_come_back_gets_calls_again() {
     let site = &mut stop_with_tasks(1);
     site.kill(THREE);
     site.run_for(HEARTBEAT, |_| {});
@@ -225,20 +251,8 @@ fn an_answer_ends_the_trouble_with_a_peer() {
     site.start(THREE);
     site.run_for(HEARTBEAT, |_| {});
     let results = call(site, THREE);
-    site.run_for(LONG, |site| answer(site, THREE));
+    site.run_for(HEARTBEAT, |site| answer(site, THREE));
     result(&results).unwrap();
-    assert_succeeds(site, |_| {});
-}
-
-#[test]
-fn a_call_that_fails_fast_is_no_trouble() {
-    let site = &mut stop_with_tasks(1);
-    site.kill(THREE);
-    site.run_for(HEARTBEAT, |_| {});
-    let (caller, results) = site.server(TWO).asker.as_ref().unwrap().fail_fast().calls();
-    caller.start((), &[THREE], "", LONG);
-    site.run_for(LONG, |_| {});
-    assert_matches!(result(&results), Err(NoAnswer::PeerGone { .. }));
     assert_succeeds(site, |_| {});
 }
 
@@ -300,6 +314,21 @@ fn an_outbox_waits_two_seconds_in_each_absence_of_a_peer() {
 }
 
 #[test]
+fn an_outbox_that_waits_for_an_outage_to_end_gets_eight_seconds() {
+    let site = &mut Site::with_options(3, |options| {
+        options.limits.on_outage = OnOutage::Wait;
+        options.limits.window = 4_000;
+        options.linger = LONG;
+    });
+    site.kill(THREE);
+    site.run_for(HEARTBEAT, fill_outbox);
+    site.drain_as_service(TWO);
+    site.run_for(TROUBLE_TIMEOUT - HEARTBEAT, fill_outbox);
+    assert_eq!(site.returned(TWO, THREE), 0);
+    assert_gives_up(site, THREE_IS_AWAY, HEARTBEAT, fill_outbox);
+}
+
+#[test]
 fn a_fixed_drain_waits_for_absent_peers_only_in_its_first_quarter() {
     let site = &mut Site::new(3);
     site.drain(TWO, LONG);
@@ -322,9 +351,8 @@ fn send_last(site: &mut Site, envelope: &Envelope, count: usize) {
 fn a_stop_waits_for_a_reader_of_its_last_messages_that_pauses() {
     let site = &mut stop_with_tasks(0);
     send_last(site, &Envelope::to(THREE, "result"), 4);
-    let pause = SLOW_PEER_TIMEOUT - HEARTBEAT;
-    let took = assert_succeeds(site, |site| read_slowly(site, THREE, pause));
-    assert!(took > SLOW_PEER_TIMEOUT * 2, "{took:?}");
+    let took = assert_succeeds(site, |site| read_slowly(site, THREE, LONG));
+    assert!(took > LONG * 2, "{took:?}");
 }
 
 #[test]
@@ -340,14 +368,16 @@ fn a_stop_waits_for_its_last_replies() {
 }
 
 #[test]
-fn a_stuck_reader_of_the_last_messages_does_not_cost_another_one_its_own() {
+fn a_peer_that_is_stuck_in_its_stop_does_not_cost_another_one_its_last_messages() {
     let site = &mut stop_with_tasks(0);
-    send_last(site, &Envelope::to(THREE, "result"), 2);
+    site.drain(THREE, LONG * 5);
+    site.run_for(HEARTBEAT, |_| {});
+    send_last(site, &Envelope::to(THREE, "result"), 1);
     send_last(site, &Envelope::to(ONE, "result"), 11);
     site.end(TWO, Ending::Shutdown);
     let conclusion = site.await_end(TWO, |site| read_slowly(site, ONE, LONG / 10));
     assert_eq!(conclusion.report.losses, [Loss::Unacknowledged { peer: THREE, count: 1 }]);
-    assert_eq!(site.causes[&TWO], THREE_IS_SLOW);
+    assert_eq!(site.causes[&TWO], THREE_IS_STOPPING);
 }
 
 #[test]
@@ -356,6 +386,7 @@ fn last_messages_that_may_be_lost_get_eight_seconds() {
     send_last(site, &Envelope::to(THREE, "alive").or_return(), 100);
     let took = assert_succeeds(site, |site| read_slowly(site, THREE, ms(300)));
     assert!((TROUBLE_TIMEOUT - HEARTBEAT..TROUBLE_TIMEOUT + HEARTBEAT).contains(&took), "{took:?}");
+    assert_eq!(site.causes[&TWO], Cause::Goodbyes);
 }
 
 /// Each process of server 3 acknowledges some fragments, and the next one replaces it at once.
@@ -376,7 +407,7 @@ fn a_crash_loop_that_never_takes_the_last_message_gets_eight_seconds() {
 
 /// Server 3 sends a result for each task, in the loop that reads.
 #[test]
-fn a_cycle_with_full_windows_fails_at_the_server_that_stops() {
+fn a_cycle_with_full_windows_holds_the_stop_and_costs_the_running_peer_nothing() {
     let site = &mut Site::with_options(3, |options| {
         options.inbox_capacity = 10;
         options.outbox_capacity = if options.own == THREE { 10 } else { 1_000 };
@@ -385,10 +416,11 @@ fn a_cycle_with_full_windows_fails_at_the_server_that_stops() {
     send_last(site, &Envelope::to(THREE, "task"), 1_000);
     site.end(TWO, Ending::Shutdown);
     let result = kib(256);
-    assert_gives_up(site, THREE_IS_SLOW, SLOW_PEER_TIMEOUT, |site| {
+    site.run_for(LONG * 2, |site| {
         while !site.server(THREE).mailbox.outbox.is_full() && !site.read(THREE, 1).is_empty() {
             site.send(THREE, Envelope::to(TWO, result.clone()));
         }
     });
+    assert!(site.runs(TWO));
     assert_eq!(site.returned(THREE, TWO), 0);
 }

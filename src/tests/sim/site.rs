@@ -13,7 +13,7 @@ use super::supervisor::Supervisor;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::conclusion::Conclusion;
-use crate::service::watchdog::Work;
+use crate::service::watchdog::{Cause, Work};
 use crate::tests::fixtures::{ms, process};
 use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
@@ -36,7 +36,7 @@ pub(super) struct Site {
     /// What the last process of each server has learned as it ended.
     conclusions: BTreeMap<Pid, Conclusion>,
     /// Why the stop of each server has given up.
-    pub(super) causes: BTreeMap<Pid, String>,
+    pub(super) causes: BTreeMap<Pid, Cause>,
     processes: u64,
 }
 
@@ -195,7 +195,7 @@ impl Site {
 
 impl Running {
     /// Returns the cause if the stop gives up now.
-    fn supervise(&mut self, now: Time) -> Option<String> {
+    fn supervise(&mut self, now: Time) -> Option<Cause> {
         let unhandled = self.server.mailbox.inbox.len();
         let work = Work { unhandled, has_ended: self.ending.is_some(), ..Work::default() };
         let (cause, _) = self.supervisor.as_mut()?.poll(work, now)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 
 use super::plan::NEVER;
-use crate::service::watchdog::{Alarm, LAST_DECLINES, Watchdog, Work};
+use crate::service::watchdog::{Alarm, Cause, LAST_DECLINES, Watchdog, Work};
 use crate::threads::drain::Waits;
 use crate::threads::request::Request;
 use crate::time::Time;
@@ -32,7 +32,7 @@ impl Supervisor {
     }
 
     /// If the watchdog gives up, limits the drain, and returns the cause and the remaining time.
-    pub(super) fn poll(&mut self, work: Work, now: Time) -> Option<(String, Duration)> {
+    pub(super) fn poll(&mut self, work: Work, now: Time) -> Option<(Cause, Duration)> {
         if now >= self.due() {
             let step = (now - self.asked_at).min(STEP * 2);
             let (reply, waits) = bounded(1);
@@ -46,7 +46,7 @@ impl Supervisor {
             Err(TryRecvError::Empty) => return None,
             Err(TryRecvError::Disconnected) => panic!("the server has not replied"),
         };
-        let alarm = self.watchdog.poll(*step, work, &waits);
+        let alarm = self.watchdog.poll(*step, work, &waits.holdups);
         self.pending = None;
         let Some(Alarm::GiveUp(cause)) = alarm else { return None };
         let limit = if work.has_ended { Duration::ZERO } else { LAST_DECLINES };

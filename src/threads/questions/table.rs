@@ -428,8 +428,8 @@ impl Table {
     }
 
     /// Lets another `step` of a drain without a fixed deadline pass, in which calls wait only
-    /// briefly for an absent peer. Returns a peer that is missed.
-    pub(crate) fn watch(&mut self, step: Duration) -> Option<Pid> {
+    /// briefly for an absent peer.
+    pub(crate) fn watch(&mut self, step: Duration) {
         let missed = self.missed.get_or_insert_default();
         for (pid, peer) in &mut self.peers {
             // Only an answer ends the absence of a missed peer. Otherwise each message in the inbox
@@ -441,7 +441,6 @@ impl Table {
                 self.backlog.wake_all();
             }
         }
-        missed.iter().copied().find(|pid| self.peers.contains_key(pid))
     }
 
     /// Names the peers that calls are waiting for, as in "peer 3 and peer 4".

@@ -9,6 +9,7 @@ use crate::event::ReturnReason;
 use crate::id::Incarnation;
 use crate::no_answer::NoAnswer;
 use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
+use crate::threads::drain::TIME_TO_RETURN;
 use crate::threads::request::Request;
 
 const MAX_IN_FLIGHT: usize = CallLimits::DEFAULT.max_in_flight;
@@ -209,19 +210,46 @@ fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() 
     }
 }
 
+/// Lets the peer stay for [`TIME_TO_RETURN`] of a stop, and then go away. Returns whether a call
+/// waits for it.
+fn stop_waits_for_restart(bench: &Bench) -> bool {
+    bench.table().watch(TIME_TO_RETURN);
+    bench.table().note_gone(PEER);
+    bench.ask(&[PEER]).is_empty()
+}
+
+fn time_out_call(bench: &Bench) {
+    let (call, _) = bench.start(None, &[PEER], "ping".into());
+    bench.send_one();
+    bench.table().time_out(call);
+}
+
 #[test]
-fn a_stop_misses_a_peer_only_for_a_timeout_within_it_and_only_while_that_peer_is_listed() {
-    let bench = Bench::new();
-    let time_out = || {
-        let (call, _) = bench.start(None, &[PEER], "pay 5".into());
-        bench.table().time_out(call);
-    };
-    time_out();
-    assert_eq!(bench.table().watch(ms(100)), None);
-    time_out();
-    assert_eq!(bench.table().watch(ms(100)), Some(PEER));
-    bench.table().remove(PEER);
-    assert_eq!(bench.table().watch(ms(100)), None);
+fn only_a_timeout_within_a_stop_counts_as_an_absence() {
+    for is_stopping in [false, true] {
+        let bench = Bench::new();
+        if is_stopping {
+            bench.table().watch(ms(100));
+        }
+        time_out_call(&bench);
+        assert_eq!(stop_waits_for_restart(&bench), !is_stopping);
+    }
+}
+
+#[test]
+fn an_answer_or_a_refusal_ends_the_absence_of_a_missed_peer() {
+    let answer = |question: &Envelope| question.reply("pong");
+    let refuse = |question: &Envelope| refusal::reply(question, "no".into());
+    for respond in [answer, refuse] {
+        let bench = Bench::new();
+        bench.table().watch(ms(100));
+        time_out_call(&bench);
+        let result = bench.ask(&[PEER]);
+        let response = respond(&bench.send_one());
+        bench.table().answer(Envelope { from: PEER, ..response });
+        assert!(!result.is_empty());
+        assert!(stop_waits_for_restart(&bench));
+    }
 }
 
 #[test]

@@ -170,7 +170,7 @@ fn failures_are_no_progress_and_the_error_has_their_messages_and_the_unread_ones
     drop(release);
 
     let error = running.result().unwrap_err();
-    assert!(error.to_string().ends_with("; nothing moved for 8 s"), "{error}");
+    assert!(error.to_string().ends_with("failed, and handled no message for 8 s"), "{error}");
     assert!(error.failed.len() >= 2 && error.unread.len() >= 2, "{error}");
     assert_eq!([texts(&error.failed), texts(&error.unread)].concat(), messages[1..]);
 }
@@ -203,7 +203,7 @@ fn a_closure_that_saves_after_a_failure_is_not_stuck() {
             Ok(gate.recv()?)
         });
     stage.deliver(["bad"]);
-    await_warning(&log, "server 1 gives up its stop, because nothing moved for 8 s");
+    await_warning(&log, "server 1 gives up its stop, because the service has failed");
     let state = next_state(&log);
     assert!(state.starts_with("waits for the closure of `run`"), "{state}");
     release.send(()).unwrap();

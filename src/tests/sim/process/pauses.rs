@@ -39,6 +39,12 @@ impl Pauses {
         (now - since).saturating_sub(later.map(noticed).sum())
     }
 
+    /// Returns the least time that a server must count between `since` and `now`.
+    pub(super) fn surely_awake(&self, since: Time, now: Time) -> Duration {
+        let later = self.all.iter().filter(|pause| pause.end >= since);
+        (now - since).saturating_sub(later.map(|pause| pause.end - pause.start).sum())
+    }
+
     /// Returns `time`, or the beginning of the pause that contains it.
     pub(super) fn last_awake(&self, time: Time) -> Time {
         let pause = self.all.iter().find(|pause| pause.contains(&time));

@@ -2,13 +2,21 @@
 //!
 //! These bounds hold for any application. The tests in `long_stops.rs` have the exact times.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use crossbeam_channel::Receiver;
 
 use super::application::Deadline;
 use super::ending::LAST_FRAMES;
 use super::state::Process;
-use crate::service::watchdog::Work;
-use crate::tests::sim::plan::{HEARTBEAT, NEVER, SLOW_PEER_TIMEOUT, TROUBLE_TIMEOUT};
+use crate::id::Pid;
+use crate::link::{LingerStage, Outgoing};
+use crate::service::watchdog::{Cause, Work};
+use crate::tests::sim::audit::Audit;
+use crate::tests::sim::plan::{
+    HEARTBEAT, NEVER, SLOW_PEER_TIMEOUT, TIME_TO_RETURN, TROUBLE_TIMEOUT,
+};
 use crate::tests::sim::supervisor::Supervisor;
 use crate::time::Time;
 
@@ -19,9 +27,11 @@ pub(super) struct Supervision {
     handled_at: Time,
     /// When each peer last acknowledged something new. Every delivery changes that.
     progressed_at: Vec<Time>,
-    /// When the stop last had a reason to go on: the application ran, or one of those times
-    /// changed.
+    /// When the stop last had a reason to go on: the application ran, a running peer lacked a
+    /// message, or one of those times changed.
     active_at: Time,
+    /// The stage of each peer, and when it began.
+    stages: BTreeMap<Pid, (LingerStage, Time)>,
 }
 
 impl Process {
@@ -40,6 +50,7 @@ impl Process {
             handled_at: now,
             progressed_at: Vec::new(),
             active_at: now,
+            stages: BTreeMap::new(),
         });
     }
 
@@ -49,7 +60,8 @@ impl Process {
     }
 
     /// Lets the supervisor take a step. Call this after the threads have run.
-    pub(super) fn supervise(&mut self, now: Time) {
+    pub(super) fn supervise(&mut self, audit: &Audit, now: Time) {
+        let own_time = self.own_time(now);
         let (Some(supervision), Some(output)) = (&mut self.app.supervision, &self.output.logic)
         else {
             return;
@@ -59,9 +71,19 @@ impl Process {
             supervision.unhandled = unhandled;
             supervision.handled_at = now;
         }
+        let mut awaits_running_peer = false;
+        for link in output.links() {
+            let stage = link.peer().linger_stage(own_time);
+            let known = supervision.stages.entry(link.ends().peer).or_insert((stage, now));
+            if known.0 != stage {
+                *known = (stage, now);
+            }
+            let is_running = stage == LingerStage::Present && !link.peer().has_begun_drain();
+            awaits_running_peer |= is_running && link.streams().has_unacknowledged();
+        }
         let has_ended = self.app.ended.is_some();
         let progressed_at = Vec::from_iter(output.links().map(|link| link.peer().progressed_at()));
-        if !has_ended || progressed_at != supervision.progressed_at {
+        if !has_ended || awaits_running_peer || progressed_at != supervision.progressed_at {
             supervision.progressed_at = progressed_at;
             supervision.active_at = now;
         }
@@ -72,14 +94,50 @@ impl Process {
         let work = Work { unhandled, is_handling: unhandled > 0, has_ended, ..Work::default() };
         let Some((cause, timeout)) = supervision.supervisor.poll(work, now) else { return };
         let waited = now - supervision.handled_at;
-        let promised = if cause.contains("is up") { SLOW_PEER_TIMEOUT } else { TROUBLE_TIMEOUT };
-        assert!(waited + HEARTBEAT / 4 >= promised, "{} gives up in {waited:?}: {cause}", self.id);
-        let lacks_ack = output.links().any(|link| link.streams().has_unacknowledged());
-        let has_evidence = has_ended || lacks_ack || self.app.asking.asked > 0;
-        assert!(has_evidence, "{} gives up on its application: {cause}", self.id);
+        let is_in_time = waited + HEARTBEAT / 4 >= promised_wait(cause);
+        assert!(is_in_time, "{} gives up in {waited:?}: {cause}", self.id);
+        assert!(self.has_evidence(cause, audit, now), "{} wrongly claims that {cause}", self.id);
 
         let drain = self.app.drain.as_mut().expect("the server drains");
         drain.deadline = Some(Deadline { set_at: now, timeout });
         self.expect_end_within(timeout + LAST_FRAMES, now);
+    }
+
+    /// Returns whether the cause for which the stop gives up is true.
+    fn has_evidence(&self, cause: Cause, audit: &Audit, now: Time) -> bool {
+        let links = || self.output.logic.iter().flat_map(|output| output.links());
+        let lacks_message = |peer| {
+            links().any(|link| link.ends().peer == peer && link.streams().has_unacknowledged())
+        };
+        match cause {
+            Cause::StoppingPeer(peer) => {
+                let process = &self.receivers[&peer];
+                let endings = &audit.endings;
+                let stops =
+                    endings.draining.contains(process) || endings.stopping.contains(process);
+                stops && lacks_message(peer)
+            }
+            Cause::AwayPeer(peer) => !self.is_steadily_up(peer, now) && lacks_message(peer),
+            Cause::Goodbyes => {
+                let matters = |link: &Outgoing| link.streams().has_unacknowledged_worth_any_wait();
+                self.app.ended.is_some() && !links().any(matters)
+            }
+            // These applications never fail, and their stops have no fixed timeout.
+            Cause::FixedTimeout | Cause::CodeAfterFailure(_) | Cause::PeerAfterFailure(_) => false,
+        }
+    }
+
+    fn is_steadily_up(&self, peer: Pid, now: Time) -> bool {
+        let supervision = self.app.supervision.as_ref().expect("the service stops");
+        let (stage, since) = supervision.stages[&peer];
+        stage != LingerStage::Away
+            && self.pauses.surely_awake(since, now) > TIME_TO_RETURN + HEARTBEAT
+    }
+}
+
+fn promised_wait(cause: Cause) -> Duration {
+    match cause {
+        Cause::StoppingPeer(_) => SLOW_PEER_TIMEOUT,
+        _ => TROUBLE_TIMEOUT,
     }
 }

@@ -1,0 +1,104 @@
+//! The supervisor beside real servers. Each test tells it the time, so no test waits for a minute.
+
+use harness::{BOUND, wait_until};
+
+use super::*;
+use crate::service::stop::Stop;
+use crate::service::tasks::Task;
+use crate::testing::Network;
+use crate::tests::fixtures::{OWN, PEER, loud_warnings};
+use crate::threads::drain::Holdup;
+use crate::{Config, Envelope, Mailbox, Server};
+
+const HOUR: Duration = Duration::from_hours(1);
+
+/// A service that drains, and a peer whose inbox holds one message.
+struct Stage {
+    shared: Shared,
+    peer_mailbox: Mailbox,
+    _peer: Server,
+}
+
+impl Stage {
+    fn new(stop: Stop) -> Self {
+        let config = Config::local(2);
+        let network = Network::new(1);
+        let builder = |pid| Server::builder(&config, pid).network(&network).peer_timeout(BOUND);
+        let (mailbox, server) = builder(OWN).start().unwrap();
+        let (peer_mailbox, peer) = builder(PEER).inbox_capacity(1).start().unwrap();
+        server.drainer().begin(None);
+        Self { shared: Shared::new(mailbox, server, stop, false), peer_mailbox, _peer: peer }
+    }
+
+    fn watch(&self) -> Watch<'_> {
+        let shared = &self.shared;
+        let log = StopLog::begin(shared, None);
+        Watch { shared, log, stopwatch: Instant::now(), watchdog: Watchdog::new(None) }
+    }
+
+    /// Fails the service. Its closure has served, and saves until the guard is dropped.
+    fn fail_and_save(&self) -> impl Sized {
+        self.shared.has_failed.store(true, Ordering::SeqCst);
+        self.shared.note_served();
+        self.shared.tasks.enter(Task::of_caller(TaskKind::Closure))
+    }
+}
+
+/// Returns the first alarm within this time, and when it comes.
+fn next_alarm(watch: &mut Watch, limit: Duration) -> Option<(Duration, Alarm)> {
+    let began = watch.stopwatch;
+    let mut times = (1..).map(|steps| STEP * steps).take_while(|time| *time <= limit);
+    times.find_map(|time| Some((time, watch.poll(began + time)?)))
+}
+
+#[test]
+fn only_a_signal_lets_a_save_outlast_its_minute() {
+    for (stop, expected) in [(Stop::new(), Some(Alarm::Stuck)), (Stop::signalled(), None)] {
+        let stage = Stage::new(stop);
+        let _saving = stage.fail_and_save();
+        let watch = &mut stage.watch();
+        std::assert_matches!(next_alarm(watch, HOUR), Some((_, Alarm::GiveUp(_))));
+        let alarm = next_alarm(watch, Duration::from_secs(90));
+        assert_eq!(alarm.map(|(_, alarm)| alarm), expected);
+    }
+}
+
+#[test]
+fn a_suspension_of_the_process_counts_as_two_steps() {
+    let stage = Stage::new(Stop::new());
+    let _saving = stage.fail_and_save();
+    let watch = &mut stage.watch();
+    assert_eq!(next_alarm(watch, STEP), None);
+    assert_eq!(watch.poll(watch.stopwatch + HOUR), None);
+    let (time, _) = next_alarm(watch, HOUR).unwrap();
+    assert_eq!(time, TROUBLE_TIMEOUT - 2 * STEP);
+}
+
+#[test]
+fn a_stop_warns_once_of_a_running_peer_that_takes_nothing_and_then_delivers() {
+    let warnings = loud_warnings(|| {
+        let stage = Stage::new(Stop::new());
+        let Shared { mailbox, server, .. } = &stage.shared;
+        for text in ["this fills the inbox", "result"] {
+            mailbox.outbox.send(Envelope::to(PEER, text)).unwrap();
+        }
+        server.begin_shutdown();
+        let holdups = || server.drainer().watch(Duration::ZERO).unwrap().holdups;
+        wait_until(|| stage.peer_mailbox.inbox.len() == 1);
+        wait_until(|| holdups().iter().any(Holdup::is_running));
+
+        let mut watch = stage.watch();
+        let end = watch.stopwatch + Duration::from_secs(150);
+        while watch.stopwatch < end {
+            watch.step(watch.stopwatch + STEP);
+        }
+        stage.peer_mailbox.inbox.recv().unwrap();
+        stage.shared.shut_down().unwrap();
+    });
+
+    let of_stop = Vec::from_iter(warnings.iter().filter(|line| line.contains("in its stop")));
+    let [warning] = of_stop[..] else { panic!("{warnings:#?}") };
+    for part in ["peer 2", "no message for 60 s", "deadlock", "`Service::stop_timeout`"] {
+        assert!(warning.contains(part), "{warning}");
+    }
+}
