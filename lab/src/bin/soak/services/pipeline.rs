@@ -27,8 +27,7 @@ const BATCHES: Pace = Pace { records: 1_500, pause: Duration::from_millis(1_200)
 /// The sink never pauses for long. The relays do, because a window frees a whole frame at a time.
 const CRAWLING: Pace = Pace { records: 1, pause: Duration::from_millis(10) };
 
-/// Well beyond the 8 s that a stop has in trouble, and well within the 60 s that a peer may take
-/// nothing.
+/// Well beyond the 8 s that a stop has in trouble.
 const OBSTACLE_TIME: Duration = Duration::from_secs(13);
 
 /// If the source sends nothing for this long, all queues behind it count as full.
@@ -94,6 +93,7 @@ fn restart_stage(
     cluster.request(SINK, &BATCHES);
     cluster.request(slow_stage, &pace);
 
+    let earlier_pings = cluster.ledger().timed_out_pings;
     let began = Instant::now();
     request_stop(cluster, at, random)?;
     let mut has_missed_obstacle = false;
@@ -108,6 +108,8 @@ fn restart_stage(
 
     cluster.ledger().audit_exits()?;
     ensure!(!has_missed_obstacle, "the obstacle has not held up the stop");
+    let has_pinged = cluster.ledger().timed_out_pings > earlier_pings;
+    ensure!(has_pinged || obstacle.is_none(), "no ping has timed out during the stop");
     catch_up(cluster)?;
     Ok(duration)
 }

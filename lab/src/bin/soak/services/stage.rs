@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use crossbeam_channel::Receiver;
-use raft_cluster::{BoxError, Bytes, Envelope, Pid, Scope, Stop};
+use raft_cluster::{BoxError, Bytes, Envelope, NoAnswer, Pid, Scope, Stop};
 use serde::{Deserialize, Serialize};
 
 use super::ledger::Entry;
@@ -15,6 +15,9 @@ use super::process::{Setup, forward_requests, record, run_service};
 const PAYLOAD: Bytes = Bytes::from_static(&[0; 100]);
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// No stage answers a ping, so each takes this long.
+const PING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An entry for each record would make the ledger the slowest part of the pipeline.
 const RECORDS_PER_ENTRY: i64 = 100;
@@ -39,6 +42,10 @@ pub fn run(setup: &Setup) -> Result<()> {
         service.every(HEARTBEAT_INTERVAL, move || {
             Ok(service.outbox.send(Envelope::broadcast("").or_return())?)
         });
+        service.every(HEARTBEAT_INTERVAL, move || {
+            ping(service, stop);
+            Ok(())
+        });
         if setup.pid == Pid::new(1) {
             service.spawn(move || produce(service, stop, next, setup.first_record, &mut pacer));
             service.serve(|_heartbeat| Ok(()));
@@ -49,6 +56,15 @@ pub fn run(setup: &Setup) -> Result<()> {
         }
         Ok(())
     })
+}
+
+/// Makes a call that times out, as a long poll or a health check of a busy peer does.
+fn ping(service: Scope, stop: &Stop) {
+    let is_stopping = stop.is_requested();
+    let result = service.asker.ask_any(&service.monitor.peers(), "ping", PING_TIMEOUT);
+    if is_stopping && matches!(result, Err(NoAnswer::TimedOut { .. })) {
+        record(&Entry::PingTimedOut);
+    }
 }
 
 /// Sends records as fast as the pipeline takes them, until the service stops.
@@ -88,7 +104,7 @@ fn store(service: Scope, pacer: &mut Pacer) {
     report(&unreported);
 }
 
-/// Calls `handle` with the number of each record, and skips the heartbeats.
+/// Calls `handle` with the number of each record, and skips the heartbeats and pings.
 fn serve_records(
     service: Scope,
     pacer: &mut Pacer,
