@@ -1,7 +1,6 @@
 //! Follows the advice of the documentation, in the situations in which a mistake in it would go
 //! unnoticed. Each test names the place of its advice.
 
-mod pipeline;
 mod registration;
 mod repeats;
 mod upgrades;

@@ -1,4 +1,4 @@
-//! The recipes of the book, apart from its tutorial.
+//! The recipes of the book, apart from its tutorial and its page on pipelines.
 
 use std::thread;
 

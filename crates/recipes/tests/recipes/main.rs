@@ -5,6 +5,7 @@
 
 mod api;
 mod book;
+mod pipelines;
 mod readme;
 mod tutorial;
 
