@@ -3,6 +3,7 @@
 
 mod registration;
 mod repeats;
+mod saving;
 mod upgrades;
 mod whole_cluster;
 
