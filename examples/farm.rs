@@ -12,6 +12,9 @@
 //! notice changes to [`perform`] or to the files that a task reads: delete the results to start
 //! over.
 //!
+//! The results contain the tasks, so the boss creates their file with the permissions of
+//! `tasks.json`. It does not copy that file's group, or change the permissions of existing results.
+//!
 //! To run each server as a process of its own, list them in `config.json`, and pass a pid. The boss
 //! is 1, and all others are workers, which run until you stop them.
 //!
@@ -20,15 +23,17 @@
 //! | a server stops gracefully | It waits for its running tasks, however long they take, unless you set [`Service::stop_timeout`] |
 //! | a worker crashes or is cut off | Its tasks go to the end of the queue. Each gets [`MAX_ATTEMPTS`] in one run |
 //! | the boss crashes | The next run does the tasks that have no result |
-//! | the power fails, or you edit the results during a run | The boss does not call `fsync`, and an editor overwrites what it has not read. The next run repeats the tasks whose results are missing |
+//! | the disk is full, or the power fails | The boss stops at a failed write, and does not call `fsync`. At its next start, it removes an unfinished last line, says so, and repeats the tasks whose results are missing |
+//! | you save the results during a run | Your editor overwrites the results that it has not read, and can break a line. The next run repeats their tasks. Do not save just as the boss starts, because it would take your half-written file for the remains of a crash |
+//! | any other line of the results is broken | The boss names the line, changes nothing, and does not start until you have corrected it |
 //! | a task fails or panics | The boss prints the error, and leaves the task to the next run |
 //! | a worker fails every task | There is no backoff, so it takes most tasks of a run. Stop or repair it |
 //! | a task hangs | There is no time limit, so it keeps its slot and holds up a graceful stop. Kill its worker, which the boss names |
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::fs::{self, File, TryLockError};
-use std::io::Write;
-use std::os::unix::fs::FileExt;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use std::{env, panic, thread};
@@ -51,6 +56,8 @@ const LOCK: &str = "boss.lock";
 
 type Result<T> = std::result::Result<T, BoxError>;
 
+/// A task must equal itself after a trip through JSON, which a field with `skip_serializing` can
+/// prevent. Otherwise its result never counts, and each run repeats it.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Task {
     id: u32,
@@ -114,6 +121,7 @@ fn run_boss(config: &Config, stop: &Stop) -> Result<()> {
     }
     // The previous boss may still be stopping, and adding results.
     let _only_boss = exclude_other_bosses().map_err(|error| format!("{LOCK}: {error}"))?;
+    remove_unfinished_line().map_err(|error| format!("{RESULTS}: {error}"))?;
     let queue = Mutex::new(Queue::load()?);
     Service::new(config, BOSS, stop.clone()).run(|service| {
         let queue = &queue;
@@ -199,6 +207,7 @@ struct Queue {
     /// Each task comes with the number of its next attempt. Retries are at the end.
     waiting: VecDeque<(Task, u32)>,
     running: BTreeMap<u32, Pid>,
+    write_error: Option<String>,
 }
 
 impl Queue {
@@ -208,7 +217,7 @@ impl Queue {
         let is_done = |task: &Task| results.get(&task.id).is_some_and(|line| line.belongs_to(task));
         let missing = tasks.into_iter().filter(|task| !is_done(task));
         let waiting = missing.map(|task| (task, 1)).collect();
-        Ok(Self { waiting, running: BTreeMap::new() })
+        Ok(Self { waiting, running: BTreeMap::new(), write_error: None })
     }
 
     fn len(&self) -> usize {
@@ -232,11 +241,19 @@ impl Queue {
         }
     }
 
-    /// Opens the file anew for each result, because an editor may have replaced it.
+    /// Stores a result, unless an earlier write has failed. That write may have left half a line,
+    /// which the next run can remove only if it is still the last one.
     fn complete(&mut self, task: &Task, output: &Output) -> Result<()> {
         self.running.remove(&task.id);
-        let line = serde_json::to_string(&(task.id, output, task))? + "\n";
-        Ok(open_results()?.write_all(line.as_bytes())?)
+        if let Some(error) = &self.write_error {
+            return Err(error.as_str().into());
+        }
+        let line = serde_json::to_string(&(task.id, output, task))?;
+        if let Err(error) = append_result(&line) {
+            self.write_error = Some(error.to_string());
+            return Err(error.into());
+        }
+        Ok(())
     }
 }
 
@@ -273,39 +290,85 @@ impl Line {
     }
 }
 
+/// Opens or creates the results. A read-only file thus fails before any task runs.
+fn open_results() -> io::Result<File> {
+    // An editor may just be replacing the tasks. In that case, assume that they are private.
+    let mode_of_tasks = fs::metadata(TASKS).map_or(0, |tasks| tasks.mode());
+    // The owner must be able to append, even if the tasks are read-only.
+    let mode = (mode_of_tasks & 0o666) | 0o600;
+    File::options().read(true).append(true).create(true).mode(mode).open(RESULTS)
+}
+
+/// Opens the file anew for each result, because an editor may have replaced it.
+fn append_result(line: &str) -> io::Result<()> {
+    let mut file = open_results()?;
+    let length = file.metadata()?.len();
+    let mut last_byte = [0];
+    let count = file.read_at(&mut last_byte, length.saturating_sub(1))?;
+    // Some editors save the last line without its newline.
+    let separator = if count == 0 || last_byte == *b"\n" { "" } else { "\n" };
+    file.write_all(format!("{separator}{line}\n").as_bytes())
+}
+
 fn read_results() -> Result<HashMap<u32, Line>> {
-    open_results()?; // repairs the file, and fails before any task runs if it is read-only
-    parse_results(&fs::read(RESULTS)?)
+    let mut bytes = Vec::new();
+    open_results()?.read_to_end(&mut bytes)?;
+    parse_results(&bytes)
 }
 
 /// Returns the last line with each id.
 fn parse_results(bytes: &[u8]) -> Result<HashMap<u32, Line>> {
     let text = bytes.trim_prefix("\u{feff}".as_bytes());
+    let mut lines = serde_json::Deserializer::from_slice(text).into_iter();
     let mut results = HashMap::new();
-    for line in serde_json::Deserializer::from_slice(text).into_iter() {
-        let line: Line = line?;
+    while let Some(line) = lines.next() {
+        let line: Line = line.map_err(|error| {
+            // The parser may notice a mistake only in a later line, so name where the result began.
+            let number = line_number(text, lines.byte_offset());
+            format!("correct line {number}, which is not of the form [id, output, task]: {error}")
+        })?;
         results.insert(line.id, line);
     }
     Ok(results)
 }
 
-/// Opens the results for appending, and makes sure that the next result begins a line.
-fn open_results() -> Result<File> {
-    let mut file = File::options().read(true).append(true).create(true).open(RESULTS)?;
-    let mut last_byte = [0];
-    let count = file.read_at(&mut last_byte, file.metadata()?.len().saturating_sub(1))?;
-    if count == 0 || last_byte == *b"\n" {
-        return Ok(file);
+/// Removes the half line that a crash or a full disk can leave at the end of the results, and the
+/// zeros that a power cut can leave there.
+///
+/// Call this only at the start. During a run, half a line can be an editor's save in progress, and
+/// truncating the file would destroy the results that the editor writes next.
+fn remove_unfinished_line() -> Result<()> {
+    let mut file = open_results()?;
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+
+    let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let start = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
+    let length = if is_unfinished(&bytes[start..end]) { start } else { end };
+    if length == bytes.len() {
+        return Ok(());
     }
-    let bytes = fs::read(RESULTS)?;
-    if parse_results(&bytes).is_ok() {
-        // An editor has saved a whole line without its newline.
-        file.write_all(b"\n")?;
-    } else {
-        // A crash or a full disk has left half a line, or a power cut has left zeros.
-        let length = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
-        parse_results(&bytes[..length])?; // a mistake in an earlier line is for the user to correct
-        file.set_len(length as u64)?;
-    }
-    Ok(file)
+    // A file with any other mistake must stay as it is, so that the user can correct it.
+    parse_results(&bytes[..length])?;
+    file.set_len(length as u64)?;
+
+    let count = bytes.len() - length;
+    let number = line_number(&bytes, length);
+    eprintln!("{RESULTS}: removed {count} bytes of an unfinished write from line {number}");
+    Ok(())
+}
+
+/// Returns whether a line is the beginning of a single result, and lacks nothing but its end.
+fn is_unfinished(line: &[u8]) -> bool {
+    let ends_early = |json: &[u8]| {
+        let parsed = serde_json::from_slice::<Line>(json);
+        parsed.is_err_and(|error| error.is_eof())
+    };
+    // The parser calls a number invalid if it was cut after its `-`, `.` or `e`.
+    let with_digit = [line, b"0"].concat();
+    line.starts_with(b"[") && (ends_early(line) || ends_early(&with_digit))
+}
+
+fn line_number(text: &[u8], offset: usize) -> usize {
+    1 + text[..offset].iter().filter(|byte| **byte == b'\n').count()
 }

@@ -2,10 +2,12 @@
 //! The lines that its processes print are the ledger.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File, Permissions};
+use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 
-use harness::{BOUND, Process, Signal, Site, example, wait_until};
+use harness::{BOUND, Process, Signal, Site, example, in_shell, wait_until};
 use raft_cluster::{Envelope, Mailbox, Pid, Server};
 use serde_json::{Value, json};
 
@@ -57,6 +59,13 @@ impl Farm {
                 wait_until(|| UnixStream::connect(self.site.socket(pid)).is_ok());
             }
         }
+    }
+
+    /// Starts the boss after a line of shell, such as `umask 022`.
+    fn start_boss_after(&mut self, setup: &str) {
+        let mut boss = self.site.command(example("farm"));
+        boss.arg(BOSS.to_string());
+        self.processes.insert(BOSS, Process::spawn(&mut in_shell(setup, &boss)));
     }
 
     /// Starts a server that the test plays.
@@ -370,15 +379,86 @@ fn a_line_without_a_task_counts_by_its_id() {
 }
 
 #[test]
-fn a_last_line_without_a_newline_is_dropped_if_it_does_not_parse() {
-    let half_lines =
-        ["[2,\"do", "[2,{\"1", "[2,\"done\",{\"seconds\":0.", "\0\0\0", "[2,\"do\0\0\0"];
-    for half_line in half_lines {
+fn the_boss_removes_an_unfinished_last_line_at_its_start_and_says_so() {
+    for remains in
+        ["[2,\"do", "[2,{\"1", "[2,[-", "[2,\"done\",{\"seconds\":0.", "\0\0\0", "[2,\"do\0\0\0"]
+    {
         let mut farm = Farm::new(&[BOSS, 2], &[0.0; 2]);
-        farm.site.write(RESULTS, format!("[1,\"done\"]\n{half_line}"));
+        farm.site.write(RESULTS, format!("[1,\"done\"]\n{remains}"));
         assert_eq!(farm.run(), [2]);
         assert_eq!(farm.done(), [1, 2]);
+        let count = remains.len();
+        let notice = format!("{RESULTS}: removed {count} bytes of an unfinished write from line 2");
+        assert!(farm.ledger.contains(&notice), "{:?}", farm.ledger);
     }
+}
+
+#[test]
+fn a_whole_result_that_is_followed_by_zeros_is_kept() {
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0; 2]);
+    farm.site.write(RESULTS, "[1,\"done\"]\0\0\0");
+    assert_eq!(farm.run(), [2]);
+    assert_eq!(farm.done(), [1, 2]);
+}
+
+#[test]
+fn the_boss_refuses_any_other_broken_result_and_changes_nothing() {
+    for (what, text, line) in [
+        ("one JSON array", r#"[[1,"done"],[2,"done"]]"#, 1),
+        ("a list of Python", "[[1, 'done'], [2, 'done']]", 1),
+        ("a comma at the end", "[1,\"done\"]\n[2,\"done\"],", 2),
+        ("a result before half a one in the same line", "[1,\"done\"] [2,\"do", 1),
+        ("a result after zeros", "[1,\"done\"]\n\0\0\0[2,\"done\"]", 2),
+        ("a mistake between results", "[1,\"done\"]\noops\n[2,\"done\"]\n", 2),
+        ("a mistake before half a line", "oops\n[2,\"do", 1),
+        ("half a line with a newline", "[1,\"done\"]\n\n[2,\n", 3),
+    ] {
+        println!("{what}");
+        let mut farm = Farm::new(&[BOSS, 2], &[0.0; 3]);
+        farm.site.write(RESULTS, text);
+        farm.start(&[2, BOSS]);
+        let code = farm.await_exit(BOSS);
+        assert_eq!(farm.site.read(RESULTS), text);
+        assert_eq!(code, Some(1));
+        farm.assert_last_line(&format!("{RESULTS}: correct line {line},"));
+    }
+}
+
+#[test]
+fn new_results_get_the_permissions_of_the_tasks_and_stay_writable() {
+    for (of_tasks, of_results) in [(0o600, 0o600), (0o640, 0o640), (0o644, 0o644), (0o400, 0o600)] {
+        let mut farm = Farm::new(&[BOSS, 2], &[0.0]);
+        fs::set_permissions(farm.site.path(TASKS), Permissions::from_mode(of_tasks)).unwrap();
+        farm.start(&[2]);
+        farm.start_boss_after("umask 022");
+        farm.finish(1);
+        let mode = fs::metadata(farm.site.path(RESULTS)).unwrap().permissions().mode() & 0o777;
+        assert_eq!(mode, of_results, "the tasks have {of_tasks:o}, and the results {mode:o}");
+    }
+}
+
+/// A limit on the size of files stands in for a full disk.
+#[test]
+#[cfg(target_os = "linux")]
+fn after_a_failed_write_the_boss_leaves_the_results_to_the_next_run() {
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0; 2]);
+    let (mailbox, worker) = farm.play(2);
+    farm.start_boss_after("trap '' XFSZ; ulimit -f 1");
+    let first = next_question(&mailbox);
+    let second = next_question(&mailbox);
+    worker.asker().answer_json(&first, &"long".repeat(1_000)).unwrap();
+    farm.processes[&BOSS].stderr.until("File too large");
+
+    // Free some space, so that the second result would fit behind the half line.
+    let half_line = &farm.site.read(RESULTS)[..10];
+    farm.site.write(RESULTS, half_line);
+    worker.asker().answer_json(&second, "short").unwrap();
+    farm.await_failure("File too large");
+    assert_eq!(farm.site.read(RESULTS), half_line);
+    drop(worker);
+
+    assert_eq!(farm.run(), [1, 2]);
+    assert_eq!(farm.done(), [1, 2]);
 }
 
 /// Starts a boss with two tasks, of which the first has a result. Calls `edit` while the second one
@@ -397,12 +477,36 @@ fn edit_during_a_run(edit: impl FnOnce(&Site)) -> Farm {
 
 #[test]
 fn a_result_reaches_a_file_that_was_replaced_during_the_run() {
-    for text in ["[1,\"edited\"]\n", "[1,\"no newline\"]", "[1,\"restored\"]\n[2,\"ha"] {
+    for text in ["[1,\"edited\"]\n", "[1,\"no newline\"]"] {
         let mut farm = edit_during_a_run(|site| {
             fs::rename(site.write("copy", text), site.path(RESULTS)).unwrap();
         });
         farm.finish(2);
     }
+}
+
+/// Like vim, this editor writes under the file's final name, so the boss sees half a line.
+#[test]
+fn a_save_in_progress_is_not_taken_for_an_unfinished_line() {
+    let saved = format!("[1,\"{}\"]\n", "edited".repeat(100));
+    let (first_half, second_half) = saved.split_at(saved.len() / 2);
+    let mut farm = Farm::new(&[BOSS, 2], &[0.0; 3]);
+    farm.site.write(RESULTS, "[1,\"done\"]\n");
+    let (mailbox, worker) = farm.play(2);
+    farm.start(&[BOSS]);
+    let during_the_save = next_question(&mailbox);
+    let after_the_save = next_question(&mailbox);
+
+    let mut editor = File::create(farm.site.path(RESULTS)).unwrap();
+    editor.write_all(first_half.as_bytes()).unwrap();
+    worker.asker().answer_json(&during_the_save, "overwritten").unwrap();
+    farm.await_line(BOSS, "is done");
+    editor.write_all(second_half.as_bytes()).unwrap();
+    assert_eq!(farm.site.read(RESULTS), saved);
+
+    worker.asker().answer_json(&after_the_save, "done").unwrap();
+    farm.await_failure("1 task has no result yet");
+    assert!(farm.site.read(RESULTS).starts_with(&saved));
 }
 
 #[test]
@@ -437,9 +541,6 @@ fn the_boss_names_the_mistake_in_a_file_and_leaves_the_file_alone() {
     let no_worker = harness::configuration(&[(BOSS, "127.0.0.1:4001".to_owned())]);
     for (file, text, mistake) in [
         (TASKS, same_id, "tasks.json: two tasks have the id 7"),
-        (RESULTS, "[1,\"done\"]\noops\n[2,\"done\"]\n", "results.jsonl: expected value at line 2"),
-        (RESULTS, "oops\n[2,\"do", "results.jsonl: expected value at line 1"),
-        (RESULTS, "[1,\"done\"]\n[2,\n", "results.jsonl: EOF while parsing a value at line 3"),
         ("config.json", &no_worker, "config.json lists no worker"),
     ] {
         let mut farm = Farm::new(&ALL, &[SHORT; 3]);
