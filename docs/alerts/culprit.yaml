@@ -43,16 +43,24 @@ groups:
       - record: raft_cluster:culprit
         labels: {fault: stopped}
         expr: raft_cluster:gone unless on (job, pid) raft_cluster:culprit{fault=~"name unknown|starved|port taken|not running"}
+      # Servers that are in a graceful stop, or were within the last minute. Only the peers that hear such a server count, because
+      # the others keep reporting its drain even after its restart.
+      - record: raft_cluster:draining
+        expr: max by (job, pid) (label_replace(max_over_time(raft_cluster_peer_draining[1m]) == 1 and on (job, instance, peer) max_over_time(raft_cluster_peer_state{state=~"up|one-way"}[1m]) == 1, "pid", "$1", "peer", "(.*)"))
+      # Servers that may have stopped reading because of a stop: the one that drains, and meanwhile each one that waits to send.
+      # In a pipeline, the wait spreads to all earlier stages.
+      - record: raft_cluster:held_by_stop
+        expr: raft_cluster:draining or (max by (job, pid) (rate(raft_cluster_peer_blocked_seconds_total[1m]) * on (job, instance) group_left (pid) raft_cluster:server) > 0.5 and on (job) raft_cluster:draining)
       # 8: the server runs, but its application is too slow.
       - record: raft_cluster:culprit
         labels: {fault: slow reader}
-        expr: max by (job, pid) (rate(raft_cluster_inbox_blocked_seconds_total[1m]) * on (job, instance) group_left (pid) raft_cluster:server) > 0.5
+        expr: max by (job, pid) (rate(raft_cluster_inbox_blocked_seconds_total[1m]) * on (job, instance) group_left (pid) raft_cluster:server) > 0.5 unless raft_cluster:held_by_stop
       # Servers that did not run for a part of the time. They may not be starved, but they delay others.
       - record: raft_cluster:hindered
         expr: max by (job, pid) (rate(raft_cluster_paused_seconds_total[2m]) * on (job, instance) group_left (pid) raft_cluster:server) > 0.05
-      # Peers that have a fault of their own. This explains the trouble that others have with them.
+      # Peers that have a fault of their own, or are held by a stop. This explains the trouble that others have with them.
       - record: raft_cluster:explained
-        expr: max by (job, peer) (label_replace(raft_cluster:culprit{fault=~"name unknown|other cluster|other key|slow reader"} or raft_cluster:hindered, "peer", "$1", "pid", "(.*)"))
+        expr: max by (job, peer) (label_replace(raft_cluster:culprit{fault=~"name unknown|other cluster|other key|slow reader"} or raft_cluster:hindered or raft_cluster:held_by_stop, "peer", "$1", "pid", "(.*)"))
       # 9 to 11: both servers are healthy, but the connection between them is not.
       - record: raft_cluster:culprit
         labels: {fault: link cut}

@@ -27,6 +27,8 @@ const THREE_RUNS: Series = (3, "server_info", "pid='3'", CONSTANT);
 const THREE_IS_UP: Series = (2, "peer_state", "peer='3',state='up'", CONSTANT);
 const THREE_IS_DOWN: Series = (2, "peer_state", "peer='3',state='down'", CONSTANT);
 const THREE_HAS_LEFT: Series = (2, "peer_state", "peer='3',state='left'", CONSTANT);
+const THREE_DRAINS: Series = (2, "peer_draining", "peer='3'", CONSTANT);
+const THREE_BLOCKS_TWO: Series = (2, "peer_blocked_seconds_total", "peer='3'", RISING);
 const RESENDS: Series = (2, "peer_resent_messages_total", "peer='3'", RISING);
 
 #[test]
@@ -76,7 +78,7 @@ fn the_rules_name_a_faulty_link() {
     for (fault, state, symptom) in [
         ("link cut", THREE_IS_DOWN, (1, "peer_state", "peer='3',state='up'", CONSTANT)),
         ("lossy link", THREE_IS_UP, RESENDS),
-        ("window full", THREE_IS_UP, (2, "peer_blocked_seconds_total", "peer='3'", RISING)),
+        ("window full", THREE_IS_UP, THREE_BLOCKS_TWO),
     ] {
         let culprit = format!("fault='{fault}',pid='2',peer='3'");
         assert_culprit(&[THREE_RUNS, state, symptom], Some(&culprit));
@@ -88,6 +90,82 @@ fn the_rules_name_a_faulty_link() {
 #[ignore = "needs promtool; `.ci/run` runs it"]
 fn a_server_that_has_left_but_still_runs_is_no_culprit() {
     assert_culprit(&[THREE_RUNS, THREE_HAS_LEFT], None);
+}
+
+/// Server 3 takes no more messages while it stops, so those of server 2 wait.
+const LONG_STOP: &[Series] = &[
+    THREE_RUNS,
+    THREE_IS_UP,
+    THREE_DRAINS,
+    THREE_BLOCKS_TWO,
+    (3, "inbox_blocked_seconds_total", "", RISING),
+];
+
+/// Server 1 runs, and its inbox is full.
+const ONE_DOES_NOT_READ: &[Series] =
+    &[(1, "server_info", "pid='1'", CONSTANT), (1, "inbox_blocked_seconds_total", "", RISING)];
+
+#[test]
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn a_server_in_a_long_stop_is_no_culprit() {
+    assert_culprit(LONG_STOP, None);
+}
+
+/// Server 1 sends to server 2, which sends to server 3. Both stop reading while they are blocked.
+#[test]
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn the_relays_in_front_of_a_long_stop_are_no_culprits() {
+    let relays = [
+        (2, "inbox_blocked_seconds_total", "", RISING),
+        (1, "peer_blocked_seconds_total", "peer='2'", RISING),
+    ];
+    assert_culprit(&[LONG_STOP, ONE_DOES_NOT_READ, &relays].concat(), None);
+}
+
+/// Server 3 has taken leave of server 2, and still waits for its last messages to reach server 1.
+#[test]
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn no_link_is_blamed_while_a_stopping_server_has_left_only_some_peers() {
+    let series = [
+        THREE_RUNS,
+        THREE_HAS_LEFT,
+        THREE_DRAINS,
+        (1, "peer_state", "peer='3',state='up'", CONSTANT),
+        (1, "peer_draining", "peer='3'", CONSTANT),
+    ];
+    assert_culprit(&series, None);
+}
+
+#[test]
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn a_slow_reader_is_named_beside_a_long_stop() {
+    assert_culprit(&[LONG_STOP, ONE_DOES_NOT_READ].concat(), Some("fault='slow reader',pid='1'"));
+}
+
+#[test]
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn a_slow_reader_is_named_after_its_restart() {
+    let series = [
+        THREE_RUNS,
+        THREE_IS_UP,
+        (2, "peer_draining", "peer='3'", "1 1 0x6"),
+        (3, "inbox_blocked_seconds_total", "", RISING),
+    ];
+    assert_culprit(&series, Some("fault='slow reader',pid='3'"));
+}
+
+/// Server 2 never hears the next process of server 3, so it keeps reporting the drain.
+#[test]
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn an_earlier_stop_does_not_hide_a_link_that_is_cut_since_the_restart() {
+    let series = [
+        THREE_RUNS,
+        THREE_HAS_LEFT,
+        THREE_DRAINS,
+        (1, "peer_state", "peer='3',state='up'", CONSTANT),
+        (1, "peer_draining", "peer='3'", "1 1 0x6"),
+    ];
+    assert_culprit(&series, Some("fault='link cut',pid='2',peer='3'"));
 }
 
 /// A suspended server acknowledges late, so its peers resend messages.
