@@ -175,6 +175,14 @@ fn the_documentation_and_the_dashboard_name_every_metric_and_no_others() {
 }
 
 #[test]
+fn the_documentation_states_the_number_of_series_of_a_peer() {
+    let samples = export(stats_of_different_numbers());
+    let count = samples.iter().filter(|line| line.contains(r#"peer="2""#)).count();
+    let sentence = format!("Each peer adds at most {count} time series.");
+    assert!(include_str!("../../docs/monitoring.md").contains(&sentence), "{sentence}");
+}
+
+#[test]
 fn the_alert_rules_name_only_metrics_that_exist() {
     let exported = export(stats_of_different_numbers()).join("\n");
     for rules in [
