@@ -144,6 +144,23 @@ fn a_peer_that_holds_up_an_outbox_gets_a_minute_from_its_own_drain() {
     }
 }
 
+/// Server 3 takes long to exit, because server 1 does not read.
+#[test]
+fn a_peer_that_shuts_down_without_a_drain_gets_a_minute_too() {
+    let site = &mut Site::with_options(3, |options| {
+        options.inbox_capacity = 1;
+        options.linger = LONG;
+    });
+    site.send(THREE, Envelope::to(ONE, "this fills the inbox"));
+    site.send(THREE, Envelope::to(ONE, "result"));
+    site.end(THREE, Ending::Shutdown);
+    site.run_for(TIME_TO_RETURN + HEARTBEAT, |_| {});
+    site.drain_as_service(TWO);
+    site.send(TWO, Envelope::to(THREE, "result"));
+    site.end(TWO, Ending::Shutdown);
+    assert_gives_up(site, THREE_IS_STOPPING, SLOW_PEER_TIMEOUT, |_| {});
+}
+
 /// Each of the two servers waits to send to the other, which no longer takes anything.
 #[test]
 fn two_stops_that_block_each_other_both_end_after_a_minute() {
