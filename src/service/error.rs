@@ -19,15 +19,16 @@ pub struct ServiceError {
     /// The [`StartError`](crate::StartError), or the first error of your code, so that you can downcast it.
     /// `Error::source` does not return it, because the message already includes its text.
     pub cause: Option<BoxError>,
-    /// The final report, with the unacknowledged messages, which you can still save. It is `None` if
-    /// the server has not started. It only counts the messages that were returned before the closure
-    /// of `run` ended, because those went to [`on_event`](crate::Service::on_event).
+    /// The final report, with the unacknowledged messages, which you can still save. It is `None`
+    /// if the server has not started. It only counts the messages that were returned before the
+    /// closure of `run` ended, because those went to [`on_event`](crate::Service::on_event).
     pub report: Option<Box<FinalReport>>,
     /// The [ordinary](Envelope::is_ordinary) messages that a handler began after the service's
     /// first failure, and failed on. They precede `unread`, and part of their work may be done.
     ///
     /// The messages that were in a handler at the first failure are missing, including the one that
-    /// caused it. The service does not copy messages until then, so that a handler owns their bytes.
+    /// caused it. The service does not copy messages until then, so that a handler owns their
+    /// bytes.
     pub failed: Vec<Envelope>,
     /// The ordinary messages that have stayed in the inbox, in order. They
     /// are acknowledged, so nobody will send them again.

@@ -1,5 +1,5 @@
-//! `pipelines.md`, "Stop from the source to the sink", and `services.md`, "Stopping a whole cluster".
-//! Each test takes their steps under load.
+//! `pipelines.md`, "Stop from the source to the sink", and `services.md`, "Stopping a whole
+//! cluster". Each test takes their steps under load.
 
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::SeqCst;
