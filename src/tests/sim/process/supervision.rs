@@ -18,6 +18,7 @@ use crate::tests::sim::plan::{
     HEARTBEAT, NEVER, SLOW_PEER_TIMEOUT, TIME_TO_RETURN, TROUBLE_TIMEOUT,
 };
 use crate::tests::sim::supervisor::Supervisor;
+use crate::threads::output::Output;
 use crate::time::Time;
 
 pub(super) struct Supervision {
@@ -105,7 +106,7 @@ impl Process {
 
     /// Returns whether the cause for which the stop gives up is true.
     fn has_evidence(&self, cause: Cause, audit: &Audit, now: Time) -> bool {
-        let links = || self.output.logic.iter().flat_map(|output| output.links());
+        let links = || self.output.logic.iter().flat_map(Output::links);
         let lacks_message = |peer| {
             links().any(|link| link.ends().peer == peer && link.streams().has_unacknowledged())
         };
