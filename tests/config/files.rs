@@ -134,7 +134,7 @@ fn info_is_any_json_even_null() {
 fn a_long_list_of_servers_loads() {
     const SERVERS: usize = 50_000;
     let server =
-        |pid| format!(r#"{{"mypid": {pid}, "url": "ipc:///{pid}", "public_key": "{pid:064}"}}"#);
+        |pid| format!(r#"{{"mypid": {pid}, "url": "ipc:///{pid}", "public_key": "a{pid:063}"}}"#);
     let servers: Vec<String> = (0..SERVERS).map(server).collect();
     let text = with_servers(&servers.iter().map(String::as_str).collect::<Vec<_>>());
     let config = within_bound("the configuration loads", move || text.parse::<Config>());

@@ -1,13 +1,13 @@
 //! The public keys in the configuration. Each server lists one key, or an old and a new one.
 
-use raft_cluster::{Config, ConfigError, Pid, PublicKey};
+use raft_cluster::{Config, ConfigError, Pid, PublicKey, ServerEntry};
 use serde_json::{Value, json};
 
 const KEYS: [&str; 4] = [
     "d75a980182b10ab7d54bfed3c964073a0ee172f3daa62325af021a68f707511a",
     "3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c",
     "fc51cd8e6218a1a38da47ed00230f0580816ed13ba3303ac5deb911548908025",
-    "0000000000000000000000000000000000000000000000000000000000000000",
+    "278117fc144c72340f67d0f2316e8386ceffbf2b2428c9c51fef7c597f1d426e",
 ];
 
 /// Returns a configuration of servers 1, 2 and so on with these values in `public_key`.
@@ -65,6 +65,48 @@ fn invalid_keys_are_rejected_with_the_full_message() {
         let error = parse(&[json!([a, b]), key]).unwrap_err().to_string();
         let message = message.replace("{F}", field);
         assert_eq!(error, format!("the configuration, server 2 (pid 2): {message}"));
+    }
+}
+
+/// Returns all 14 encodings of the curve's points of small order.
+fn keys_of_small_order() -> Vec<PublicKey> {
+    let small = |y: u8| format!("{y:02x}{}", "00".repeat(31));
+    let near_prime = |lowest_byte: u8| format!("{lowest_byte:02x}{}7f", "ff".repeat(30));
+    let y_coordinates = [
+        small(0),
+        small(1),
+        near_prime(0xec),
+        near_prime(0xed),
+        near_prime(0xee),
+        "26e8958fc2b227b045c3f489f2ef98f0d5dfac05d3c63339b13802886d53fc05".into(),
+        "c7176a703d4dd84fba3c0b760d10670f2a2053fa2c39ccc64ec7fd7792ac037a".into(),
+    ];
+    let mut keys = Vec::new();
+    for y in y_coordinates {
+        let key: PublicKey = y.parse().unwrap();
+        let mut with_negative_x = *key.as_bytes();
+        with_negative_x[31] |= 0x80;
+        keys.extend([key, PublicKey::from_bytes(with_negative_x)]);
+    }
+    keys
+}
+
+#[test]
+fn a_key_whose_signatures_anyone_can_forge_is_rejected_in_files_and_in_code() {
+    for key in keys_of_small_order() {
+        let text = key.to_string();
+        let entry = ServerEntry::new(Pid::new(1), "a:1").public_key(key);
+        let results = [
+            parse(&[json!(text)]),
+            parse(&[json!(text.to_uppercase())]),
+            parse(&[json!([text, KEYS[0]])]),
+            parse(&[json!([KEYS[0], text])]),
+            Config::builder().entry(entry).build(),
+        ];
+        for result in results {
+            let error = result.unwrap_err().to_string();
+            assert!(error.contains("field `public_key` is a placeholder"), "{error}");
+        }
     }
 }
 
