@@ -4,7 +4,7 @@
 //! names of fields contain no characters that JSON escapes.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::RangeBounds;
 
 use raft_cluster::{Pid, PublicKey};
 use serde_json::value::RawValue;
@@ -20,7 +20,7 @@ pub(super) fn with_field(text: &str, pid: Pid, name: &str, json: &str) -> Option
     let document = Document::parse(text)?;
     let server = document.server(pid)?;
     let edited = object_with_field(server.json, name, json)?;
-    Some(replaced(text, range(server.json, text), &edited))
+    Some(replaced(text, text.substr_range(server.json)?, &edited))
 }
 
 /// Gives a field of a JSON object this JSON, and keeps all other bytes. The name is
@@ -30,7 +30,7 @@ pub fn object_with_field(object: &str, name: &str, json: &str) -> Option<String>
     let object = object.trim();
     let fields: Object = serde_json::from_str(object).ok()?;
     if let Some(old) = field(&fields, name) {
-        return Some(replaced(object, range(old, object), json));
+        return Some(replaced(object, object.substr_range(old)?, json));
     }
     if fields.is_empty() {
         return Some(format!("{{\"{name}\": {json}}}"));
@@ -44,7 +44,7 @@ pub fn object_with_field(object: &str, name: &str, json: &str) -> Option<String>
 /// Adds a server whose only field is its pid, after the others.
 pub(super) fn with_server(text: &str, pid: Pid) -> Option<String> {
     let document = Document::parse(text)?;
-    let end = range(document.servers.last()?.json, text).end;
+    let end = text.substr_range(document.servers.last()?.json)?.end;
     let space = separator(document.list.strip_prefix('[')?);
     let longer = replaced(text, end..end, &format!(",{space}{{\"mypid\": {pid}}}"));
     with_true_total(&longer)
@@ -54,10 +54,10 @@ pub(super) fn with_server(text: &str, pid: Pid) -> Option<String> {
 pub(super) fn without_server(text: &str, pid: Pid) -> Option<String> {
     let servers = Document::parse(text)?.servers;
     let position = servers.iter().position(|server| server.pid == pid)?;
-    let own = range(servers[position].json, text);
+    let own = text.substr_range(servers[position].json)?;
     let with_comma = match position.checked_sub(1) {
-        Some(previous) => range(servers[previous].json, text).end..own.end,
-        None => own.start..range(servers.get(1)?.json, text).start,
+        Some(previous) => text.substr_range(servers[previous].json)?.end..own.end,
+        None => own.start..text.substr_range(servers.get(1)?.json)?.start,
     };
     with_true_total(&replaced(text, with_comma, ""))
 }
@@ -66,10 +66,10 @@ pub(super) fn without_server(text: &str, pid: Pid) -> Option<String> {
 pub(super) fn with_new_key(text: &str, pid: Pid, new: &PublicKey) -> Option<String> {
     let keys = field_of(text, pid, "public_key")?;
     let Ok(list) = serde_json::from_str::<Vec<&RawValue>>(keys) else {
-        return Some(replaced(text, range(keys, text), &format!("[{keys}, \"{new}\"]")));
+        return Some(replaced(text, text.substr_range(keys)?, &format!("[{keys}, \"{new}\"]")));
     };
     let [old] = list[..] else { return None };
-    let end = range(old.get(), text).end;
+    let end = text.substr_range(old.get())?.end;
     Some(replaced(text, end..end, &format!(", \"{new}\"")))
 }
 
@@ -78,14 +78,14 @@ pub(super) fn without_old_key(text: &str, pid: Pid) -> Option<String> {
     let keys = field_of(text, pid, "public_key")?;
     let list: Vec<&RawValue> = serde_json::from_str(keys).ok()?;
     let [_, new] = list[..] else { return None };
-    Some(replaced(text, range(keys, text), new.get()))
+    Some(replaced(text, text.substr_range(keys)?, new.get()))
 }
 
 fn with_true_total(text: &str) -> Option<String> {
     let document = Document::parse(text)?;
     let total = field(&document.object, "total")?;
     let count = document.servers.len();
-    Some(replaced(text, range(total, text), &count.to_string()))
+    Some(replaced(text, text.substr_range(total)?, &count.to_string()))
 }
 
 /// The parts of a configuration. All of them are slices of its text.
@@ -133,13 +133,7 @@ fn field<'a>(object: &Object<'a>, name: &str) -> Option<&'a str> {
     Some(value.get())
 }
 
-/// Returns where a slice of the text lies in it.
-fn range(part: &str, text: &str) -> Range<usize> {
-    let start = part.as_ptr().addr() - text.as_ptr().addr();
-    start..start + part.len()
-}
-
-fn replaced(text: &str, range: Range<usize>, by: &str) -> String {
+fn replaced(text: &str, range: impl RangeBounds<usize>, by: &str) -> String {
     let mut text = text.to_owned();
     text.replace_range(range, by);
     text
