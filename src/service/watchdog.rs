@@ -19,7 +19,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::id::Pid;
-use crate::threads::drain::Holdup;
+use crate::threads::drain::{Holdup, TIME_TO_RETURN};
 
 /// A stop that waits for nothing but a dead peer thus ends before Docker's default of 10 s.
 pub(crate) const TROUBLE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -91,7 +91,8 @@ impl fmt::Display for Cause {
             }
             Self::AwayPeer(peer) => write!(
                 f,
-                "peer {peer} is away or keeps restarting, and took no message for {trouble} s"
+                "after {trouble} s, peer {peer} is still away, or has been back for less than {} s",
+                TIME_TO_RETURN.as_secs()
             ),
             Self::Goodbyes => {
                 write!(f, "only goodbyes and optional messages were left after {trouble} s")

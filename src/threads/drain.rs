@@ -16,7 +16,7 @@ use crate::time::Time;
 /// How long outboxes and calls wait in each absence of a peer, during a drain without a fixed
 /// deadline. That covers a quick restart. A longer wait would delay the save of each service when a
 /// whole cluster stops at once, and a supervisor's kill could then come first.
-pub(super) const TIME_TO_RETURN: Duration = Duration::from_secs(2);
+pub(crate) const TIME_TO_RETURN: Duration = Duration::from_secs(2);
 
 /// A drain, which bounds the rest of the server's life.
 pub(super) struct Drain {

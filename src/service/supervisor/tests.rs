@@ -75,6 +75,19 @@ fn a_suspension_of_the_process_counts_as_two_steps() {
 }
 
 #[test]
+fn code_that_outlives_its_server_gets_only_the_time_of_a_failed_service() {
+    let stage = Stage::new(Stop::new());
+    let _running = stage.shared.tasks.enter(Task::of_caller(TaskKind::Closure));
+    let watch = &mut stage.watch();
+    assert_eq!(next_alarm(watch, TROUBLE_TIMEOUT * 2), None);
+
+    stage.shared.server.begin_shutdown();
+    assert!(!stage.shared.server.outlasts(BOUND));
+    let gives_up = Alarm::GiveUp(Cause::CodeAfterFailure(TROUBLE_TIMEOUT));
+    assert_eq!(next_alarm(watch, HOUR), Some((TROUBLE_TIMEOUT, gives_up)));
+}
+
+#[test]
 fn a_stop_warns_once_of_a_running_peer_that_takes_nothing_and_then_delivers() {
     let warnings = loud_warnings(|| {
         let stage = Stage::new(Stop::new());

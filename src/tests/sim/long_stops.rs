@@ -346,6 +346,41 @@ fn an_outbox_that_waits_for_an_outage_to_end_gets_eight_seconds() {
 }
 
 #[test]
+fn the_cause_does_not_deny_the_messages_that_a_peer_took_just_after_its_return() {
+    let site = &mut Site::with_options(3, |options| {
+        options.limits.on_outage = OnOutage::Wait;
+        options.limits.window = 4_000;
+    });
+    site.kill(THREE);
+    site.run_for(HEARTBEAT, fill_outbox);
+    site.drain_as_service(TWO);
+    site.run_for(TROUBLE_TIMEOUT - ms(1_500), fill_outbox);
+    site.start(THREE);
+    let mut taken = 0;
+    while site.causes.is_empty() {
+        site.run_for(STEP, fill_outbox);
+        taken += site.read(THREE, 1).len();
+        assert!(taken < 1_000, "the stop does not give up");
+    }
+    assert!(taken > 0);
+    let cause = site.causes[&TWO].to_string();
+    assert_eq!(cause, "after 8 s, peer 3 is still away, or has been back for less than 2 s");
+}
+
+#[test]
+fn a_call_in_a_service_with_a_fixed_timeout_waits_longer_than_two_seconds_for_an_absent_peer() {
+    let site = &mut Site::new(3);
+    site.kill(THREE);
+    site.drain_as_service_with(TWO, Some(LONG));
+    site.run_for(HEARTBEAT, |_| {});
+    let results = call(site, THREE);
+    site.run_for(TIME_TO_RETURN * 5, |_| {});
+    site.start(THREE);
+    site.run_for(HEARTBEAT * 2, |site| answer(site, THREE));
+    result(&results).unwrap();
+}
+
+#[test]
 fn a_fixed_drain_waits_for_absent_peers_only_in_its_first_quarter() {
     let site = &mut Site::new(3);
     site.drain(TWO, LONG);

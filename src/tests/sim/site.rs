@@ -13,7 +13,7 @@ use super::supervisor::Supervisor;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::conclusion::Conclusion;
-use crate::service::watchdog::{Cause, Work};
+use crate::service::watchdog::{Cause, LAST_DECLINES, Work};
 use crate::tests::fixtures::{ms, process};
 use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
@@ -119,11 +119,17 @@ impl Site {
 
     /// Begins the default stop of a service.
     pub(super) fn drain_as_service(&mut self, pid: Pid) {
+        self.drain_as_service_with(pid, None);
+    }
+
+    /// Begins the stop of a service, which may have a fixed `stop_timeout`.
+    pub(super) fn drain_as_service_with(&mut self, pid: Pid, stop_timeout: Option<Duration>) {
         let now = self.now;
         let running = self.running(pid);
         running.has_drained = true;
-        running.server.drain(None);
-        running.supervisor = Some(Supervisor::new(running.server.requests.clone(), now));
+        running.server.drain(stop_timeout.map(|timeout| timeout + LAST_DECLINES));
+        let requests = running.server.requests.clone();
+        running.supervisor = Some(Supervisor::new(requests, stop_timeout, now));
     }
 
     pub(super) fn end(&mut self, pid: Pid, ending: Ending) {

@@ -12,7 +12,7 @@ use crate::time::Time;
 
 const STEP: Duration = Duration::from_millis(100);
 
-/// Watches a drain that has no fixed deadline.
+/// Watches the drain of a service.
 pub(super) struct Supervisor {
     watchdog: Watchdog,
     requests: Sender<Request>,
@@ -22,8 +22,12 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(super) fn new(requests: Sender<Request>, now: Time) -> Self {
-        Self { watchdog: Watchdog::new(None), requests, asked_at: now, pending: None }
+    pub(super) fn new(
+        requests: Sender<Request>,
+        stop_timeout: Option<Duration>,
+        now: Time,
+    ) -> Self {
+        Self { watchdog: Watchdog::new(stop_timeout), requests, asked_at: now, pending: None }
     }
 
     /// Returns when to call [`poll`](Self::poll), other than after a turn of the output thread.

@@ -237,6 +237,23 @@ fn only_a_timeout_within_a_stop_counts_as_an_absence() {
 }
 
 #[test]
+fn a_call_that_finds_its_peer_gone_prolongs_the_absence_in_a_stop_unless_it_fails_fast() {
+    for on_absence in [OnAbsence::Wait, OnAbsence::Fail] {
+        let mut bench = Bench::new();
+        bench.table().watch(ms(100));
+        bench.on_absence = on_absence;
+        bench.table().note_gone(PEER);
+        let result = bench.ask(&[PEER]);
+        bench.table().watch(TIME_TO_RETURN);
+        assert_matches!(error(&result), NoAnswer::PeerGone { .. });
+
+        bench.bring_up(PEER, SECOND);
+        bench.on_absence = OnAbsence::Wait;
+        assert_eq!(stop_waits_for_restart(&bench), on_absence == OnAbsence::Fail);
+    }
+}
+
+#[test]
 fn an_answer_or_a_refusal_ends_the_absence_of_a_missed_peer() {
     let answer = |question: &Envelope| question.reply("pong");
     let refuse = |question: &Envelope| refusal::reply(question, "no".into());

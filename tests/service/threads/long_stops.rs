@@ -101,7 +101,7 @@ fn a_stop_that_gives_up_its_last_messages_names_the_cause() {
     let error = running.result().unwrap_err().to_string();
     assert!(error.starts_with("peer 2 has not acknowledged 1 message"), "{error}");
     assert!(
-        error.ends_with("peer 2 is away or keeps restarting, and took no message for 8 s"),
+        error.ends_with("after 8 s, peer 2 is still away, or has been back for less than 2 s"),
         "{error}"
     );
 }

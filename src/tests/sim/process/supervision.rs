@@ -46,7 +46,7 @@ impl Process {
         }
         self.begin_drain(None, now);
         self.app.supervision = Some(Supervision {
-            supervisor: Supervisor::new(requests, now),
+            supervisor: Supervisor::new(requests, None, now),
             unhandled: usize::MAX,
             handled_at: now,
             progressed_at: Vec::new(),
