@@ -182,11 +182,12 @@ impl<'scope> Scope<'scope, '_> {
     /// ```no_run
     /// use std::fs::File;
     /// use std::io::Write;
+    /// use std::os::unix::fs::OpenOptionsExt;
     /// use raft_cluster::crossbeam_channel::bounded;
     /// use raft_cluster::{Bytes, Config, Pid, Service, Stop};
     ///
     /// let config = Config::load("config.json")?;
-    /// let mut file = File::options().append(true).create(true).open("journal")?;
+    /// let mut file = File::options().append(true).create(true).mode(0o600).open("journal")?;
     /// Service::new(&config, Pid::new(1), Stop::on_signals()?).run(|service| {
     ///     let (queue, records) = bounded::<Bytes>(100);
     ///     service.spawn(move || {

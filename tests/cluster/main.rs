@@ -32,3 +32,4 @@ mod scrape;
 mod services;
 mod system_faults;
 mod transfer;
+mod with_tokio;

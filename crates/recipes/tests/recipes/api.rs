@@ -6,9 +6,9 @@ use harness::{BOUND, Site};
 use raft_cluster::{Config, Envelope, SecretKey, ServerEntry};
 
 use crate::{
-    BUILDER_SECRET_KEY, JOB_OPTIONS, ONE, Peer, SCOPE_EVERY, SCOPE_SPAWN,
-    SERVER_RECONFIGURE_WITH_KEY, SERVICE_ON_EVENT, SERVICE_OPTIONS, SERVICE_RUN, SERVICE_SERVICE,
-    TWO, await_success, stop,
+    BUILDER_SECRET_KEY, JOB_OPTIONS, ONE, PUBLIC_UMASK, Peer, SCOPE_EVERY, SCOPE_SPAWN,
+    SERVER_RECONFIGURE_WITH_KEY, SERVICE_ON_EVENT, SERVICE_OPTIONS, SERVICE_SERVICE, TWO,
+    assert_private, await_success, stop,
 };
 
 #[test]
@@ -83,19 +83,9 @@ fn the_handler_of_events_welcomes_a_peer() {
 }
 
 #[test]
-fn the_counter_continues_from_its_saved_count() {
-    let site = Site::of(&[1, 2]);
-    site.write("count", "41");
-    let counter = SERVICE_RUN.start(&site);
-    Peer::start(&site, TWO).tell(ONE, "hello");
-    stop(counter);
-    assert_eq!(site.read("count"), "42");
-}
-
-#[test]
 fn the_journal_has_every_message_after_the_stop() {
     let site = Site::of(&[1, 2]);
-    let journal = SCOPE_SPAWN.start(&site);
+    let journal = SCOPE_SPAWN.start_after(PUBLIC_UMASK, &site);
     let peer = Peer::start(&site, TWO);
     for _ in 0..1_000 {
         peer.mailbox.outbox.send(Envelope::to(ONE, "record ")).unwrap();
@@ -103,6 +93,7 @@ fn the_journal_has_every_message_after_the_stop() {
     peer.tell(ONE, "last");
     stop(journal);
     assert_eq!(site.read("journal"), "record ".repeat(1_000) + "last");
+    assert_private(&site.path("journal"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The recipes of the book, apart from its tutorial and its page on pipelines.
+//! The recipes of the book, apart from its tutorial, its counter and its page on pipelines.
 
 use std::thread;
 
@@ -7,20 +7,7 @@ use raft_cluster::{NoAnswer, Service, Stop};
 
 use crate::calls_many_calls_at_once::sum_of_squares;
 use crate::services_overload::serve_or_shed;
-use crate::{JOBS_JOBS, ONE, Peer, SERVICES_SERVICES, TWO, await_success, stop};
-
-#[test]
-fn the_counter_keeps_its_count_across_restarts() {
-    let site = Site::of(&[1, 2]);
-    let peer = Peer::start(&site, TWO);
-    for count in ["2", "4"] {
-        let counter = SERVICES_SERVICES.start(&site);
-        peer.tell(ONE, "hello");
-        peer.tell(ONE, "again");
-        stop(counter);
-        assert_eq!(site.read("count"), count);
-    }
-}
+use crate::{JOBS_JOBS, ONE, Peer, TWO, await_success};
 
 #[test]
 fn an_overloaded_service_refuses_questions_until_only_50_wait_and_keeps_its_messages() {

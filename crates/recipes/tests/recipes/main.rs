@@ -5,11 +5,16 @@
 
 mod api;
 mod book;
+mod counters;
 mod pipelines;
 mod readme;
 mod tutorial;
 
-use harness::{BOUND, Process, Signal, Site};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use harness::{BOUND, Process, Signal, Site, in_shell};
 use raft_cluster::{Envelope, Mailbox, Pid, SecretKey, Server};
 
 include!(concat!(env!("OUT_DIR"), "/recipes.rs"));
@@ -28,9 +33,28 @@ impl Program {
     }
 
     fn start_with(self, site: &Site, arguments: &[&str]) -> Process {
-        let mut command = site.command(env!("CARGO_BIN_EXE_recipes"));
-        Process::spawn(command.env("RECIPE", self.0).args(arguments))
+        Process::spawn(self.command(site).args(arguments))
     }
+
+    /// Starts the program after a line of shell, such as [`PUBLIC_UMASK`].
+    fn start_after(self, setup: &str, site: &Site) -> Process {
+        Process::spawn(&mut in_shell(setup, &self.command(site)))
+    }
+
+    fn command(self, site: &Site) -> Command {
+        let mut command = site.command(env!("CARGO_BIN_EXE_recipes"));
+        command.env("RECIPE", self.0);
+        command
+    }
+}
+
+/// Lets all users read the files that a program creates, unless the program prevents that.
+const PUBLIC_UMASK: &str = "umask 022";
+
+#[track_caller]
+fn assert_private(file: &Path) {
+    let mode = file.metadata().unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o600, "{}", file.display());
 }
 
 /// A server that the test plays.

@@ -8,10 +8,20 @@ use raft_cluster::Envelope;
 
 use crate::{
     ONE, PIPELINES_A_MIDDLE_STAGE_FILTER as FILTER,
-    PIPELINES_A_MIDDLE_STAGE_SENDER as SENDER_TO_FILTER, PIPELINES_WITH_CALLS_RECEIVER as RECEIVER,
-    PIPELINES_WITH_CALLS_SENDER as SENDER, PIPELINES_WITH_MESSAGES_RELAY as RELAY, Peer, Program,
-    THREE, TWO, await_success, stop,
+    PIPELINES_A_MIDDLE_STAGE_SENDER as SENDER_TO_FILTER,
+    PIPELINES_LIMITS_OF_THESE_PROGRAMS_SENDER as DROPPING_SENDER,
+    PIPELINES_WITH_CALLS_RECEIVER as RECEIVER, PIPELINES_WITH_CALLS_SENDER as SENDER,
+    PIPELINES_WITH_MESSAGES_RELAY as RELAY, PUBLIC_UMASK, Peer, Program, THREE, TWO,
+    assert_private, await_success, stop,
 };
+
+/// An offset in the input, and the checksum of the bytes before it.
+type Position = (u64, u32);
+
+/// Returns the position at the end of a short input.
+fn end_of(input: &str) -> Position {
+    (input.len() as u64, crc32fast::hash(input.as_bytes()))
+}
 
 /// Sends more records to the relay than its send window and its outbox hold, and returns them.
 fn overfill_relay(source: &Peer) -> Vec<String> {
@@ -41,8 +51,15 @@ fn the_relay_passes_on_all_three_queues_in_its_stop() {
 
 #[test]
 fn the_relay_saves_every_record_in_order_if_its_stop_gives_up() {
+    // About once in a thousand stops, the record of the blocked `send` vanishes, as the page says.
+    // A relay that forgot that record would lose it in each of these stops.
+    assert!((0..3).any(|_| count_records_missing_after_failed_stop() == 0));
+}
+
+/// Lets the relay's stop give up, and checks that it saves all records in order, except one at most.
+fn count_records_missing_after_failed_stop() -> usize {
     let site = Site::of(&[1, 2, 3]);
-    let mut relay = RELAY.start(&site);
+    let mut relay = RELAY.start_after(PUBLIC_UMASK, &site);
     let source = Peer::start(&site, ONE);
     let sink = Peer::start(&site, THREE);
     relay.stderr.until("peer 3 is up");
@@ -53,7 +70,14 @@ fn the_relay_saves_every_record_in_order_if_its_stop_gives_up() {
     let finished = relay.finish();
     assert_eq!(finished.code, Some(1));
     assert!(finished.text().contains("in the inbox stayed unread"), "{}", finished.text());
-    assert!(site.read("undelivered.log").lines().eq(records));
+    assert_private(&site.path("undelivered.log"));
+    let file = site.read("undelivered.log");
+    let saved = Vec::from_iter(file.lines());
+    let missing = records.len().checked_sub(saved.len()).expect("no record is saved twice");
+    assert!(missing <= 1, "{missing} records are missing");
+    let gap = saved.iter().zip(&records).take_while(|(saved, sent)| saved == sent).count();
+    assert!(saved[gap..] == records[gap + missing..]);
+    missing
 }
 
 fn append(site: &Site, bytes: &[u8]) {
@@ -61,7 +85,7 @@ fn append(site: &Site, bytes: &[u8]) {
     input.write_all(bytes).unwrap();
 }
 
-/// Returns what `cat stored/*` prints.
+/// Returns the lines of all committed batches, in order.
 fn stored(site: &Site) -> String {
     let Ok(entries) = fs::read_dir(site.path("stored")) else { return String::new() };
     let mut names = Vec::from_iter(entries.map(|entry| entry.unwrap().file_name()));
@@ -134,19 +158,22 @@ fn a_middle_stage_may_crash_too() {
 fn the_receiver_commits_only_a_batch_that_begins_at_its_end_also_after_a_crash() {
     let site = Site::of(&[1, 2, 3]);
     let sender = Peer::start(&site, ONE);
-    let ask = |start: u64, end: u64, lines: &[&str]| {
-        sender.server.asker().ask_json::<u64>(THREE, &(start, end, lines), BOUND)
+    let ask = |start: &str, end: &str, lines: &[&str]| {
+        let batch = (end_of(start), end_of(end), lines);
+        sender.server.asker().ask_json::<Position>(THREE, &batch, BOUND)
     };
     let mut receiver = RECEIVER.start(&site);
-    assert_eq!(ask(0, 2, &["a"]).unwrap(), 2);
-    assert_eq!(ask(0, 4, &["a", "b"]).unwrap(), 2);
-    assert_eq!(ask(4, 6, &["c"]).unwrap(), 2);
+    let stored_end = end_of("a\n");
+    assert_eq!(ask("", "a\n", &["a"]).unwrap(), stored_end);
+    assert_eq!(ask("", "a\nb\n", &["a", "b"]).unwrap(), stored_end);
+    assert_eq!(ask("a\nb\n", "a\nb\nc\n", &["c"]).unwrap(), stored_end);
+    assert_eq!(ask("x\n", "x\nb\n", &["b"]).unwrap(), stored_end);
 
     receiver.kill();
     site.write("stored/.new", "half of a long batch");
     let receiver = RECEIVER.start(&site);
-    wait_until(|| ask(0, 2, &["a"]).is_ok_and(|end| end == 2));
-    assert_eq!(ask(2, 6, &["b", "c"]).unwrap(), 6);
+    wait_until(|| ask("", "a\n", &["a"]).is_ok_and(|end| end == stored_end));
+    assert_eq!(ask("a\n", "a\nb\nc\n", &["b", "c"]).unwrap(), end_of("a\nb\nc\n"));
     stop(receiver);
     assert_eq!(stored(&site), "a\nb\nc\n");
 }
@@ -158,16 +185,16 @@ fn the_sender_repeats_a_failed_call_goes_on_from_each_answer_and_ends_its_retrie
     let receiver = Peer::start(&site, THREE);
     let asker = receiver.server.asker();
     let sender = SENDER.start(&site);
-    let expect = |start: u64, lines: &[&str]| {
+    let expect = |start: &str, lines: &[&str]| {
         let question = receiver.receive();
-        let batch: (u64, u64, Vec<String>) = question.parse_json().unwrap();
-        assert_eq!((batch.0, batch.1), (start, 4));
+        let batch: (Position, Position, Vec<String>) = question.parse_json().unwrap();
+        assert_eq!((batch.0, batch.1), (end_of(start), end_of("a\nb\n")));
         assert_eq!(batch.2, lines);
         question
     };
-    asker.refuse(&expect(0, &["a", "b"]), "disk full").unwrap();
-    asker.answer_json(&expect(0, &["a", "b"]), &2).unwrap();
-    expect(2, &["b"]);
+    asker.refuse(&expect("", &["a", "b"]), "disk full").unwrap();
+    asker.answer_json(&expect("", &["a", "b"]), &end_of("a\n")).unwrap();
+    expect("a\n", &["b"]);
     receiver.server.shutdown().unwrap();
     sender.stderr.until("the batch at 2 will be sent again");
     stop(sender);
@@ -189,8 +216,104 @@ fn the_sender_fails_at_an_input_that_it_cannot_follow() {
     let sender = SENDER.start(&site);
     wait_until(|| stored(&site) == "a\nb\n");
     stop(sender);
-    site.write("input.log", "c\n");
-    assert_fails("input.log: the file is shorter");
+    for new_file in ["c\n", "c\nd\n", "c\nd\ne\n"] {
+        site.write("input.log", new_file);
+        assert_fails("input.log: this is not the file whose lines the receiver has stored");
+    }
     stop(receiver);
     assert_eq!(stored(&site), "a\nb\n");
+}
+
+#[test]
+fn a_running_sender_fails_at_a_rotation_instead_of_going_on_in_the_middle_of_the_new_file() {
+    let site = Site::of(&[1, 2, 3]);
+    let monday = "monday\n".repeat(1_000);
+    site.write("input.log", &monday);
+    let receiver = RECEIVER.start(&site);
+    let mut sender = SENDER.start(&site);
+    wait_until(|| stored(&site) == monday);
+    fs::rename(site.write("new.log", "friday\n".repeat(1_500)), site.path("input.log")).unwrap();
+
+    let finished = sender.finish();
+    assert_eq!(finished.code, Some(1));
+    assert!(finished.text().contains("this is not the file"), "{}", finished.text());
+    stop(receiver);
+    assert!(stored(&site) == monday);
+}
+
+#[test]
+fn a_sender_that_drops_whole_batches_goes_on_with_the_later_lines() {
+    let site = Site::of(&[1, 2, 3]);
+    let unsendable_line = [&[0xff; 99_999][..], b"\n"].concat();
+    append(&site, b"first\n");
+    append(&site, &unsendable_line.repeat(30));
+    append(&site, b"last\n");
+    let processes = vec![DROPPING_SENDER.start(&site), RECEIVER.start(&site)];
+    wait_until(|| stored(&site) == "first\nlast\n");
+    stop_all_at_once(processes);
+}
+
+#[test]
+fn a_receiver_that_starts_early_waits_for_the_last_batch_of_its_predecessor() {
+    let site = Site::of(&[1, 2, 3]);
+    append(&site, b"a\n");
+    let sender = SENDER.start(&site);
+    let old = RECEIVER.start(&site);
+    wait_until(|| stored(&site) == "a\n");
+    let new = RECEIVER.start(&site);
+    new.stderr.until("waiting for another process to release stored/");
+    append(&site, b"b\n");
+    wait_until(|| stored(&site) == "a\nb\n");
+    stop(old);
+
+    append(&site, b"c\n");
+    wait_until(|| stored(&site).ends_with("c\n"));
+    stop_all_at_once(vec![sender, new]);
+    assert_eq!(stored(&site), "a\nb\nc\n");
+}
+
+#[test]
+fn only_the_owner_can_read_the_stored_lines() {
+    let site = Site::of(&[1, 2, 3]);
+    append(&site, b"secret\n");
+    let processes = vec![SENDER.start(&site), RECEIVER.start_after(PUBLIC_UMASK, &site)];
+    wait_until(|| stored(&site) == "secret\n");
+    stop_all_at_once(processes);
+    for entry in fs::read_dir(site.path("stored")).unwrap() {
+        assert_private(&entry.unwrap().path());
+    }
+}
+
+#[test]
+fn the_receiver_refuses_files_whose_names_have_no_checksum_and_leaves_them_unchanged() {
+    let site = Site::of(&[1, 2, 3]);
+    fs::create_dir(site.path("stored")).unwrap();
+    let name = "stored/00000000000000000002";
+    site.write(name, "a\n");
+
+    let finished = RECEIVER.start(&site).finish();
+    assert_eq!(finished.code, Some(1));
+    let cause = format!("{name} is not named after a position");
+    assert!(finished.text().contains(&cause), "{}", finished.text());
+    assert_eq!(fs::read_dir(site.path("stored")).unwrap().count(), 1);
+    assert_eq!(site.read(name), "a\n");
+}
+
+#[test]
+fn the_command_of_the_page_prints_more_stored_files_than_a_command_line_can_name() {
+    let page = include_str!("../../../../docs/pipelines.md");
+    let (before, _) = page.split_once("` prints all lines in order").unwrap();
+    let (_, command) = before.rsplit_once('`').unwrap();
+    let site = Site::empty();
+    fs::create_dir(site.path("stored")).unwrap();
+    site.write("stored/.new", "an uncommitted batch\n");
+    let lines = Vec::from_iter((0..5_000).map(|number| number.to_string()));
+    for line in &lines {
+        site.write(&format!("stored/{line:0>20}-1234567890"), format!("{line}\n"));
+    }
+
+    // On Linux, this small stack limits the arguments of a program to 128 KiB.
+    let script = format!("ulimit -s 512; {command}");
+    let shell = Process::spawn(site.command("sh").args(["-c", &script]));
+    assert!(await_success(shell) == lines);
 }
