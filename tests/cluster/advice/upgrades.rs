@@ -158,6 +158,53 @@ fn an_old_service_refuses_a_new_variant_but_a_new_field_only_with_deny_unknown_f
 }
 
 #[test]
+fn a_default_does_not_help_a_tuple_or_a_variant_that_had_no_braces() {
+    #[derive(Serialize)]
+    enum Before {
+        Purge,
+        Remove(u32),
+        Archive {},
+    }
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    enum After {
+        Purge { dry_run: Option<bool> },
+        Remove(u32, #[serde(default)] bool),
+        Archive { dry_run: Option<bool> },
+    }
+
+    assert_fails(call::<(u32, u32, Option<bool>)>(&(84, 2)), "invalid length 2");
+    assert_fails(call::<After>(&Before::Purge), "invalid type: unit variant");
+    assert_fails(call::<After>(&Before::Remove(7)), "invalid type: integer");
+    assert_eq!(call(&Before::Archive {}), Ok(After::Archive { dry_run: None }));
+}
+
+#[test]
+fn the_first_of_two_upgrades_sends_the_old_form_only_if_it_skips_the_unset_field() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct StrictDelete {
+        id: u32,
+    }
+
+    #[derive(Serialize)]
+    struct WithNull {
+        id: u32,
+        dry_run: Option<bool>,
+    }
+
+    #[derive(Serialize)]
+    struct Skipping {
+        id: u32,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        dry_run: Option<bool>,
+    }
+
+    assert_fails(call::<StrictDelete>(&WithNull { id: 7, dry_run: None }), "unknown field");
+    assert_eq!(call(&Skipping { id: 7, dry_run: None }), Ok(StrictDelete { id: 7 }));
+}
+
+#[test]
 fn a_nested_struct_needs_deny_unknown_fields_of_its_own() {
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     #[serde(deny_unknown_fields)]
