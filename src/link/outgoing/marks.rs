@@ -7,7 +7,8 @@ use super::streams::Streams;
 use crate::link::frame::{STREAMS, Sequence, StreamId};
 use crate::time::Time;
 
-/// The newest payloads that a stream held at some moment, among those for which a flush waits.
+/// The point in a stream up to which a flush waits: the newest payloads with an ordinary envelope
+/// or a response (an answer or a reply) at the moment when the mark was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StreamMark {
     pub(super) stream: StreamId,
@@ -41,8 +42,9 @@ impl StreamMark {
     }
 
     /// Returns whether a flush waits for responses, which it does only while the peer is up with an
-    /// open inbox. They are for one process, and one that is away may never come back. For example,
-    /// a client often exits with its answer before it has acknowledged that answer.
+    /// open inbox. A response is meant for one process of the peer, and a process that is away may
+    /// never come back. For example, a client often exits after it has received its answer, but
+    /// before it has acknowledged that answer.
     pub(crate) fn awaits_responses(peer: &PeerView, now: Time) -> bool {
         peer.availability(now) == Availability::Receiving
     }
@@ -50,13 +52,14 @@ impl StreamMark {
 
 /// For each stream, the newest payload whose acknowledgement a flush has requested.
 ///
-/// One request suffices, because reminders follow if it is lost. A request for each flush would let
-/// a program that polls fill a slow link with them.
+/// One request per payload suffices, because reminders follow if the request is lost. With one
+/// request per flush, a program that flushes in a loop could fill a slow link with requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct RequestedMarks([Option<Sequence>; STREAMS]);
 
 impl RequestedMarks {
-    /// Returns whether everything up to the mark has been sent, and not requested yet.
+    /// Returns whether to request an acknowledgement for `mark`: all payloads up to the mark have
+    /// been sent, and no earlier request covers them.
     pub(super) fn is_due(&self, mark: StreamMark, streams: &Streams) -> bool {
         let is_sent = streams[mark.stream].next().sequence > mark.newest;
         is_sent && self.0[mark.stream] < Some(mark.newest)

@@ -59,7 +59,8 @@ impl LinkState {
         matches!(self, Self::Open | Self::Resumed)
     }
 
-    /// Every header carries the result, so even a peer that accepts no more payloads learns of it.
+    /// Returns whether the link is closing and expects no further acknowledgement. Every header
+    /// carries this flag, so even a peer that accepts no more payloads learns of it.
     pub(super) fn is_settled(self) -> bool {
         matches!(self, Self::Closed | Self::Suspended)
     }

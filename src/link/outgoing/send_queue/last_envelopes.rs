@@ -2,11 +2,12 @@
 
 use crate::link::frame::{LastSlots, Sequence};
 
-/// The envelopes for which a flush or an ending waits.
+/// A class of envelopes for which a flush or an ending waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
     Ordinary,
-    /// Ordinary envelopes and responses.
+    /// All envelopes sent without `or_return`: the ordinary ones, and those for one process of the
+    /// peer, such as answers and replies.
     WithoutOrReturn,
 }
 
@@ -54,7 +55,8 @@ impl LastEnvelopes {
         }
     }
 
-    /// Returns the payload with the newest envelope of this class, unless that precedes `first`.
+    /// Returns the sequence number of the payload that holds the newest envelope of `class`.
+    /// Returns `None` if there is no such envelope at or after position `first`.
     pub(super) fn newest_from(&self, class: Class, first: EnvelopePosition) -> Option<Sequence> {
         let newest = match class {
             Class::Ordinary => self.ordinary?,

@@ -61,7 +61,8 @@ fn large_payload_is_sent_as_the_window_has_capacity() {
     assert_eq!(stats.resent, 0);
 }
 
-/// The offset up to which the old payload had arrived means nothing for what is left of it.
+/// Taking an envelope out of a payload moves the remaining bytes, so the offset that the peer has
+/// reported no longer applies.
 #[test]
 fn a_payload_that_loses_an_envelope_after_a_part_has_arrived_is_resent_from_its_start() {
     let mut outgoing = with_small_frames();

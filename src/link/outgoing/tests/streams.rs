@@ -43,8 +43,8 @@ fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     assert_eq!(sent, [small, small, small, small, fragment, small, small, small, small]);
 }
 
-/// On a slow line, each acknowledgement makes space for only one small frame, so a turn
-/// of many would take very long.
+/// On a slow line, each acknowledgement makes space for only one small frame, so a turn of many
+/// small frames would delay the other streams for very long.
 #[test]
 fn a_small_frame_waits_for_only_one_frame_of_a_busy_stream() {
     let mut outgoing = connected();
@@ -68,7 +68,8 @@ fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
     assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 30), (StreamId::ANSWERS, 40)]);
 }
 
-/// Otherwise the queue of the answers would pass for the delay of the empty path.
+/// If the probe ended early, the time spent behind the queued answers would be mistaken for the
+/// delay of the empty path.
 #[test]
 fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     let answers = StreamId::ANSWERS;
