@@ -1,4 +1,4 @@
-//! Derives from what a link has received whether its peer is available, and if not, in which way.
+//! Decides from a peer's frames whether the peer is available, and if not, why.
 
 use super::Incoming;
 use super::detector::LastContact;
@@ -59,7 +59,8 @@ impl Incoming {
         }
     }
 
-    /// Returns whether the peer knew this process, and now addresses its frames to a newer one.
+    /// Returns whether this server's process has been replaced: the peer used to address its frames
+    /// to this process, and now addresses them to a newer process of this server.
     fn is_replaced(&self) -> bool {
         let Some(process) = &self.process else { return false };
         process.knows_this_process && process.received_ack.of > Some(self.ends.incarnation)
@@ -112,7 +113,8 @@ impl Incoming {
         self.process.as_ref().is_some_and(|process| process.received_ack.inbox.is_disconnected())
     }
 
-    /// Returns whether the peer's current process has closed its inbox, and has told this process.
+    /// Returns whether the peer's current process has reported that its inbox is closed for good,
+    /// in an acknowledgement that is addressed to this server's current process.
     pub(crate) fn has_peer_closed_inbox(&self) -> bool {
         let Some(process) = &self.process else { return false };
         let ack = &process.received_ack;
