@@ -5,13 +5,15 @@ use std::sync::{Arc, OnceLock};
 
 use crate::link::FrameSizes;
 
-/// A body is summed in pieces of this size, which are the fragments of a fast link.
+/// The size of the pieces of a body that each have one cached checksum. It equals the size of a
+/// fragment on a fast link.
 const PIECE: usize = FrameSizes::DEFAULT.max;
 
-/// The sums of the pieces of a body. The first transport that sends a piece computes its sum, and
-/// the others reuse it. A frame that is cut elsewhere is summed for each peer.
+/// Caches a checksum for each piece of a body. The first transport that sends a piece computes its
+/// checksum, and those for the other peers reuse it. A fragment that does not match a piece exactly
+/// gets its checksum computed anew for each peer.
 ///
-/// This is only a cache, so all values are equal.
+/// The cache is not part of a payload's content, so any two `SharedSums` compare as equal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SharedSums {
     /// `None` if the sums are not shared.
@@ -39,7 +41,7 @@ impl SharedSums {
         }
     }
 
-    /// Returns the sum of `body`, and calls `sum` only if that is not known yet.
+    /// Returns the checksum of `body`. Calls `sum` to compute it only if it is not cached.
     #[cfg(any(feature = "zmq", test))]
     pub(crate) fn of(&self, body: &[u8], sum: impl FnOnce(&[u8]) -> u32) -> u32 {
         match self.pieces.as_ref().and_then(|pieces| pieces.get(self.first as usize)) {
