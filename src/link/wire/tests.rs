@@ -144,7 +144,8 @@ fn corrupt_frame_does_no_harm() {
     });
 }
 
-/// After a change of the format, old inputs would be rejected at once, and would test nothing.
+/// After a change of the wire format, the decoder would reject an outdated corpus at once, so
+/// fuzzing with that corpus would test nothing.
 #[test]
 fn the_valid_inputs_of_the_fuzz_corpus_decode() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus/decoder/valid");
