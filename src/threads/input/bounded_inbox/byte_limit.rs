@@ -6,8 +6,8 @@ use super::channel::Channel;
 use super::drop_checks::DropChecks;
 use crate::time::Time;
 
-/// The limit in bytes. As long as the inbox holds less, it accepts a whole batch or message of any
-/// size, so it can exceed the limit.
+/// Limits how many bytes the inbox holds. As long as the inbox is below the limit, it accepts a
+/// whole batch or message of any size, so it can exceed the limit.
 #[derive(Debug)]
 pub(super) struct ByteLimit {
     /// The received batches and single envelopes that count against `limit`. A batch stops counting
@@ -18,7 +18,8 @@ pub(super) struct ByteLimit {
     /// batch keeps the whole batch in memory.
     pub(super) bytes: usize,
     limit: usize,
-    /// `None` while the application keeps up with its inbox.
+    /// The schedule of the checks for a dropped inbox, or `None` while the application keeps up
+    /// with its inbox.
     drop_checks: Option<DropChecks>,
 }
 
@@ -59,8 +60,9 @@ impl ByteLimit {
         is_check_due && self.may_check_for_drop(channel)
     }
 
-    /// Returns whether a small message may trickle past the limit. That is allowed up to 1.5 times
-    /// the limit, which leaves the space up to twice the limit for the drop checks.
+    /// Returns whether memory allows a small message of `bytes` to pass the limit, as described at
+    /// `BoundedInbox::may_trickle`. Such messages may fill the inbox to 1.5 times the limit, which
+    /// leaves the space up to twice the limit for the drop checks.
     pub(super) fn admits_trickle(&self, bytes: usize) -> bool {
         (self.bytes + bytes) / 3 <= self.limit / 2
     }
@@ -79,7 +81,8 @@ impl ByteLimit {
     ///
     /// Each check puts envelopes into an inbox that is already over its byte limit. A dropped inbox
     /// rejects them with an error, but a live inbox grows. So the checks stop at twice the limit,
-    /// and a dropped inbox then goes unnoticed. A single huge message still leaves room for one.
+    /// and a dropped inbox then goes unnoticed. An inbox that holds only one payload always allows
+    /// a check, however large that payload is.
     ///
     /// The channel also limits the number of envelopes. At that limit a send fails and takes no
     /// memory, so the checks may continue.
@@ -90,8 +93,8 @@ impl ByteLimit {
 
     /// Counts `buffer` until the application has taken the first `entered` envelopes.
     ///
-    /// If only some of its envelopes fit, this is called again for the rest. The buffer still
-    /// counts only once.
+    /// If only some of the buffer's envelopes fit into the inbox, the caller calls this method
+    /// again once more of them have entered. The buffer still counts only once.
     pub(super) fn charge(&mut self, buffer: &mut Buffer, entered: u64) {
         match self.position(*buffer) {
             Some(index) => {
@@ -103,7 +106,8 @@ impl ByteLimit {
         self.buffers.push_back(*buffer);
     }
 
-    /// Stops counting each buffer whose envelopes are among the first `taken`.
+    /// Stops counting each buffer whose envelopes the application has all read. `taken` is the
+    /// number of envelopes that it has read in total.
     pub(super) fn release(&mut self, taken: u64) {
         while let Some(buffer) = self.buffers.pop_front_if(|buffer| buffer.released_after <= taken)
         {

@@ -11,7 +11,9 @@ use crate::threads::back_off::back_off;
 /// The result of sending one envelope.
 pub(super) type Sent = Result<(), TrySendError<Envelope>>;
 
-/// Nothing signals a read, so this counts what has entered, and subtracts what the channel holds.
+/// The sending end of the inbox's channel, which also tracks how many envelopes the application has
+/// read. The channel does not signal a read, so this type counts the envelopes that have entered,
+/// and subtracts those that the channel still holds.
 #[derive(Debug)]
 pub(crate) struct Channel {
     sender: Sender<Envelope>,
@@ -59,7 +61,8 @@ impl Channel {
         self.entered - self.len() as u64
     }
 
-    /// Lets no more envelopes enter. The inbox acts as if it were full, so answers still pass.
+    /// Begins a drain, after which no more envelopes enter. The inbox acts as if it were full, so
+    /// answers, which bypass it, still reach their calls.
     pub(crate) fn drain(&mut self) {
         self.is_draining = true;
     }
@@ -69,8 +72,11 @@ impl Channel {
     }
 
     /// Disconnects the channel of a draining inbox once it is empty, which ends the application's
-    /// loop. Any earlier, the server could no longer count what stays unread. Returns whether to
-    /// call this again soon, because nothing signals that a channel has become empty.
+    /// receive loop. Disconnecting earlier would leave the server unable to count the unread
+    /// messages.
+    ///
+    /// Returns whether to call this method again soon, because nothing signals that a channel has
+    /// become empty.
     pub(crate) fn poll_drain(&mut self) -> bool {
         if !self.is_draining {
             return false;

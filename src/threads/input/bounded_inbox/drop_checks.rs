@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// How long a quick reader may pause before the first check.
+/// The shortest time for which the application must read nothing before a drop check is due.
 const MIN_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Schedules the drop checks of an inbox.
@@ -13,14 +13,15 @@ const MIN_PATIENCE: Duration = Duration::from_secs(1);
 /// channel can tell the two apart. So the input thread occasionally sends one more payload despite
 /// the byte limit: after 1 s, 2 s, 4 s and so on. Such a send is a *drop check*.
 ///
-/// The memory for these payloads is limited. If the schedule began anew after each read, a slow
-/// reader would use it all up, and no check would be left for a real drop. The schedule therefore
-/// adapts to the reader's pace.
+/// The memory for the payloads of drop checks is limited. If the schedule began anew after each
+/// read, the checks on a slow reader would use up that memory, and no check would be left to detect
+/// a real drop. The schedule therefore adapts to the reader's pace.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DropChecks {
-    /// When the byte limit first held a payload back since the last read.
+    /// When the byte limit first blocked a payload after the application's last read, or `None` if
+    /// it has blocked none since that read.
     paused_at: Option<Time>,
-    /// How long the application has read nothing since then.
+    /// How long the application has read nothing, counted from `paused_at`.
     pause: Duration,
     /// The length of the pause at which the next check is due.
     patience: Duration,
@@ -44,8 +45,9 @@ impl DropChecks {
     /// Returns the schedule after the application has read a whole payload, or `None` if it starts
     /// over.
     ///
-    /// A pause like the last one causes no check. And since a check doubles the patience and a read
-    /// at most halves it, checks cannot outnumber the reads of an irregular reader for long.
+    /// The new `patience` is at least 1.5 times the reader's last pause, so another pause of that
+    /// length causes no check. A check doubles `patience` and a read at most halves it, so even
+    /// with an irregular reader the checks cannot outnumber the reads for long.
     #[cold]
     pub(super) fn after_read(self) -> Option<Self> {
         let patience = (self.pause * 3 / 2).max(self.patience / 2);

@@ -8,7 +8,7 @@ use crate::threads::questions::{End, Questions};
 use crate::threads::shared::Shared;
 use crate::time::Time;
 
-/// Decides where an envelope goes that is not an ordinary message.
+/// Routes the received envelopes that are not ordinary messages, such as questions and answers.
 #[derive(Debug)]
 pub(crate) struct Router {
     questions: Arc<Questions>,
@@ -38,8 +38,9 @@ impl Router {
         Some(envelope)
     }
 
-    /// Passes answers to their calls under one lock, which the callers compete for. Returns the first
-    /// envelope that is not an answer.
+    /// Passes the answers at the start of `envelopes` to their calls, and returns the first
+    /// envelope that is not an answer. Locks the table of calls only once for all of them, because
+    /// the threads that make calls compete for that lock.
     pub(crate) fn route_answers(
         &self,
         envelopes: impl Iterator<Item = Envelope>,
@@ -56,8 +57,9 @@ impl Router {
 }
 
 impl Drop for Router {
-    /// Ends all calls, because no answer can reach them any more. Unless a thread of the server has
-    /// failed, they have ended already, with a better reason.
+    /// Ends all open calls with `End::Failed`, because no answer can reach them any more. This
+    /// matters only if a thread of the server has failed. Otherwise the calls have already ended,
+    /// with a more precise reason.
     fn drop(&mut self) {
         self.questions.lock().end(End::Failed);
     }

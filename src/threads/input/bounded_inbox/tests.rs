@@ -13,7 +13,7 @@ fn inbox(capacity: usize, limit: usize) -> (BoundedInbox, Receiver<Envelope>) {
     (BoundedInbox::new(sender, limit, &server.shared), receiver)
 }
 
-/// Puts in a payload with this many envelopes of 100 bytes.
+/// Puts a payload of `count` envelopes, of 100 bytes each, into the inbox.
 fn put(inbox: &mut BoundedInbox, count: usize, now: Time) -> Put {
     inbox.put_all(
         None,
@@ -90,7 +90,8 @@ fn an_unread_inbox_is_checked_at_growing_intervals_up_to_twice_its_limit() {
     assert_eq!(checks(&mut inbox, 1_000..1_002), [1_001], "the application is quick again");
 }
 
-/// Offers messages of this size ten times per second. Returns whether the inbox is still open.
+/// Every 100 ms in `millis`, fills the inbox with payloads that count as `bytes` each. Returns
+/// whether the inbox is still open.
 fn offer(inbox: &mut BoundedInbox, bytes: usize, millis: Range<u64>) -> bool {
     for now in millis.step_by(100).map(at) {
         loop {

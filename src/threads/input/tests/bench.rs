@@ -64,9 +64,9 @@ pub(super) struct Bench {
 /// The capacities and timeouts of a bench.
 pub(super) struct Bounds {
     pub(super) peers: &'static [Pid],
-    /// In envelopes.
+    /// The capacity of the inbox, in envelopes.
     pub(super) inbox: usize,
-    /// In bytes.
+    /// The send window, which is also the byte limit of the inbox.
     pub(super) window: usize,
     pub(super) feedback: usize,
     pub(super) idle_timeout: Option<Duration>,

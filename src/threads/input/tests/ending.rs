@@ -22,7 +22,8 @@ fn a_change_is_applied_even_if_the_output_thread_exits_in_the_same_turn() {
     for peer_is_up in [false, true] {
         let mut bench = Bench::new(&Bounds::default());
         bench.end(Ending::Leave);
-        // The thread notices the exit when it reports a new peer, or a message to acknowledge.
+        // The input thread notices the output thread's exit when it sends feedback: either about a
+        // new peer, or about a message to acknowledge.
         bench.put(1, Payload::HEARTBEAT);
         if peer_is_up {
             bench.turn(0);
@@ -189,7 +190,7 @@ fn a_peer_that_has_stopped_gets_the_linger_time_to_restart() {
     assert_eq!(bench.input.outcome.losses, [Loss::PeerLost { peer: PEER }]);
 
     let mut bench = stopped();
-    // This process was paused for 100 s.
+    // This process was suspended for 100 s.
     assert_eq!(end_of_inbox(&mut bench, 100_000), 103_000);
 
     let mut bench = stopped();
@@ -224,7 +225,8 @@ fn a_lost_peer_that_turns_out_to_have_finished_is_no_loss() {
     assert_eq!(bench.input.outcome.losses, []);
 }
 
-/// The peer is lost after 8 s. The application may react to its `Up` before it has heard us.
+/// The peer is lost after 8 s, and comes up after 10 s. The application may react to `Event::Up` by
+/// dropping its outboxes before the peer has heard this server.
 #[test]
 fn a_lost_peer_that_has_just_come_up_gets_the_linger_time_to_hear_this_server() {
     let mut bench = Bench::new(&Bounds::default());
