@@ -28,7 +28,8 @@ impl ReaderWait {
         !has_warned && self.total >= WARN_AFTER
     }
 
-    /// Leaves out a `pause`, in which the application was suspended too.
+    /// Excludes `pause`, the time for which this process was suspended, from the total. The
+    /// application could not read its events during that time.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.waited_at = self.waited_at.map(|at| at + pause);
     }

@@ -9,8 +9,9 @@ use crate::sync::Mutex;
 
 /// The sending end of the channel of new outboxes, which the output thread can close.
 ///
-/// That thread could not simply empty the channel and drop it. An outbox that was opened between
-/// these two steps would accept messages, and neither a flush nor `finish` would notice their loss.
+/// Closing takes a lock, because it would not be safe for the output thread to empty the channel
+/// and then drop it. An outbox that was opened between these two steps would accept messages, and
+/// neither a flush nor `finish` would notice their loss.
 #[derive(Clone, Debug)]
 pub(crate) struct Registrar(Arc<Mutex<Option<Sender<OutboxReceiver>>>>);
 
@@ -20,11 +21,12 @@ impl Registrar {
         (Self(Arc::new(Mutex::new(Some(sender)))), new_outboxes)
     }
 
-    /// Passes on the receiving end of an outbox. If the server is ending, drops that end instead,
-    /// which disconnects the outbox.
+    /// Passes the receiving end of a new outbox to the output thread. If the server is ending,
+    /// drops `outbox` instead, which disconnects it.
     pub(crate) fn register(&self, outbox: OutboxReceiver) {
         if let Some(sender) = &*self.0.lock() {
-            // This fails only if the output thread has died, and then also drops the end.
+            // Sending fails only if the output thread has died. The error then drops `outbox`,
+            // which disconnects it.
             let _ = sender.send(outbox);
         }
     }

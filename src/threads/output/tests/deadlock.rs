@@ -45,7 +45,7 @@ impl Bench {
         self.server.requests.send(Request::End(ending)).unwrap();
     }
 
-    /// Returns the warnings.
+    /// Runs the server for `seconds`, and returns the warnings that it gave.
     fn run(&mut self, seconds: u64) -> Vec<String> {
         let mut warnings = Vec::new();
         for _ in 0..seconds {
@@ -210,7 +210,8 @@ fn a_pause_of_this_process_does_not_count() {
     assert_eq!(bench.run(2).len(), 1);
 }
 
-/// `Stalled` also comes for a peer that is merely slow or away, and a `Service` reads every event.
+/// A `Stalled` event cannot replace the warning. The event also occurs for a peer that is merely
+/// slow or away, and a `Service` reads every event.
 #[test]
 fn an_application_that_reads_its_events_is_warned_too() {
     let mut bench = Bench::new();

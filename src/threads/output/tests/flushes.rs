@@ -1,4 +1,4 @@
-//! Flushes in the states that a whole cluster rarely holds for long.
+//! Tests flushes in states that are too brief to test reliably with a whole cluster.
 
 use std::thread;
 
@@ -99,7 +99,8 @@ fn a_timeout_does_not_name_a_third_peer_once_the_messages_have_left_the_outbox()
     assert_eq!(blocked_by, None);
 }
 
-/// The timeout begins only when the output thread takes the request, so it ends later there.
+/// The output thread starts a flush's timeout only when it takes the request, which can be well
+/// after the call. The caller must wait longer than the timeout to get the thread's error.
 #[test]
 fn a_busy_output_thread_names_the_cause_of_a_timeout_before_the_caller_gives_up() {
     let mut server = server_with_two_peers();
@@ -185,7 +186,8 @@ fn a_flush_waits_for_a_reply_although_the_payload_behind_it_has_become_empty() {
         replies.send(reply_of(vec![0; bytes].into())).unwrap();
         run(&mut server);
     }
-    // This keeps the flush open until the peer is up, and announces its limit.
+    // This ordinary message keeps the flush open until the peer is up and has announced its maximum
+    // message size.
     server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
     let flush = server.flusher.begin(PEER, Duration::MAX);
     run(&mut server);

@@ -85,7 +85,8 @@ fn without_a_linger_time_a_silent_peer_has_a_diagnosis_before_it_is_down() {
     assert_eq!(bench.exit().as_deref(), Some(WITHOUT_CAUSE));
 }
 
-/// After a drain, the linger time does not wait for the peer timeout.
+/// After a drain, the linger time starts without waiting for the peer timeout, so it can expire
+/// before the input thread reports the peer as absent.
 #[test]
 fn after_a_drain_a_peer_has_a_diagnosis_although_it_comes_up_as_the_thread_exits() {
     let mut bench = Bench::new(ms(3_000));

@@ -1,4 +1,5 @@
-//! A suspension of a dropped server, which may separate the two threads' readings of the clock.
+//! Tests a suspension of the process while a dropped server waits for its peer. One thread may read
+//! the clock before the suspension, and the other thread after it.
 
 use super::*;
 
@@ -61,11 +62,12 @@ fn a_pause_does_not_count_as_time_in_which_a_reader_was_stuck() {
     bench.report_read(at(4_000));
     assert_eq!(bench.run(at(4_000), at(6_000)), None);
     let gave_up_at = bench.run(at(60_000), at(70_000)).unwrap();
-    // The time for which the thread had planned to sleep is not part of the pause.
+    // The time for which the thread had planned to sleep does not count as part of the suspension.
     assert!((at(62_000)..=at(63_000)).contains(&gave_up_at), "{gave_up_at:?}");
 }
 
-/// The input thread reads the clock before the pause, and its status arrives after the pause.
+/// The input thread reads the clock before the suspension, and its status reaches the output thread
+/// after the suspension.
 #[test]
 fn a_status_from_before_a_pause_does_not_make_a_steady_reader_look_stuck() {
     let mut bench = Bench::new();
@@ -73,8 +75,8 @@ fn a_status_from_before_a_pause_does_not_make_a_steady_reader_look_stuck() {
     assert_eq!(bench.run(at(60_000), at(70_000)), Some(at(60_000) + LINGER));
 }
 
-/// The output thread reads the clock before the pause, and takes a status from after the pause in
-/// the same turn. It notices the pause only in its next turn.
+/// The output thread reads the clock before the suspension, and takes a status from after the
+/// suspension in the same turn. It notices the suspension only in its next turn.
 #[test]
 fn a_status_from_after_a_pause_does_not_prolong_the_wait_for_a_stuck_reader() {
     let mut bench = Bench::new();
@@ -83,7 +85,8 @@ fn a_status_from_after_a_pause_does_not_prolong_the_wait_for_a_stuck_reader() {
     assert_eq!(bench.run(at(60_000), at(70_000)), Some(at(60_000) + LINGER));
 }
 
-/// The thread may have no timer while the absence of a peer runs, for example if it is connecting.
+/// The thread may have no timer to wake it while it measures a peer's absence, for example during
+/// an attempt to connect. A suspension must not count towards that absence.
 #[test]
 fn a_thread_without_a_timer_still_wakes_up_to_notice_a_pause() {
     let options = ServerOptions { peers: Vec::new(), ..options() };

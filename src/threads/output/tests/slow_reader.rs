@@ -40,7 +40,8 @@ impl Bench {
         assert!(self.server.events.try_iter().any(is_returned));
     }
 
-    /// Runs the application after each [`STEP`]. Returns the warnings about its reading.
+    /// Runs the server for `time`, and calls `application` once per [`STEP`]. Returns the warnings
+    /// that events are read too slowly.
     fn run(&mut self, time: Duration, mut application: impl FnMut(&Self)) -> Vec<String> {
         let end = self.now + time;
         let mut warnings = loud_warnings(|| {
@@ -63,7 +64,8 @@ fn read_on_another_thread(bench: &Bench) {
     }
 }
 
-/// Reads one event for every ten messages, and so none while the outbox is full.
+/// Acts as one thread that both sends and reads. It reads one event for every ten messages that it
+/// sends, so it reads none while the outbox is full.
 fn read_between_sends(bench: &Bench) {
     if bench.send() && bench.now.since_start().subsec_millis() == 0 {
         bench.read();
