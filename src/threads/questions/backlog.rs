@@ -1,12 +1,14 @@
 //! The calls that wait for a peer, or for capacity at a peer.
 //!
-//! A million calls may be waiting. Those with equal [routes](Route) would choose the same peer, and
-//! therefore share a queue, of which only the *head* is scheduled. A head is either *runnable*, or
-//! *parked* until something changes.
+//! A million calls may be waiting. Calls with equal [routes](Route) would choose the same peer, so
+//! they share a queue, and only the first call of each queue, its *head*, is scheduled. A head is
+//! either *runnable*, which means that it must try to choose a peer, or *parked* until a peer
+//! changes its state or gains capacity.
 //!
-//! An answer visits only the heads that can use the capacity which it frees. But a change in the
-//! state of a peer visits all heads. Usually they are few, but if callers shuffle a long list of
-//! replicas, nearly every call has a queue of its own.
+//! When an answer frees capacity at a peer, only the heads that wait for that capacity are
+//! examined. When the state of a peer changes, all heads are examined. There are usually few heads,
+//! but if the application shuffles a long list of candidates for each call, nearly every call has a
+//! queue of its own.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
@@ -17,15 +19,16 @@ use crate::id::Pid;
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// No queue is empty.
+    /// The waiting calls, in one queue per route. A queue is removed when it becomes empty.
     pub(super) queues: HashMap<Route, BTreeSet<Priority>>,
-    /// The heads that have to choose a peer.
+    /// The heads that must try to choose a peer when calls are next scheduled.
     runnable: BTreeSet<Priority>,
-    /// The other heads, each with the peer at which it waits for capacity, if it has chosen one.
+    /// The heads that cannot proceed at the moment. The value is the peer at which the head waits
+    /// for capacity, or `None` if none of the head's candidates can take the question.
     pub(super) parked: BTreeMap<Priority, Option<Pid>>,
     /// The parked heads that have chosen a peer, sorted by that peer.
     blocked: BTreeSet<(Pid, Priority)>,
-    /// The peers that may have capacity for their blocked heads.
+    /// The peers that may have gained capacity for the heads in `blocked`.
     unblocked: BTreeSet<Pid>,
 }
 
@@ -36,7 +39,8 @@ impl Backlog {
         queue.insert(call);
         match head {
             Some(head) if head < call => return,
-            // A call that repeats its question returns to its old position.
+            // The call goes ahead of the previous head, because a call that repeats its question
+            // keeps its original priority.
             Some(head) => self.unschedule(head),
             None => {}
         }
@@ -71,7 +75,8 @@ impl Backlog {
         }
     }
 
-    /// Makes all heads choose again, because the state of a peer has changed.
+    /// Makes all parked heads runnable, so that they choose a peer again. Call this when the state
+    /// of a peer has changed.
     pub(super) fn wake_all(&mut self) {
         self.blocked.clear();
         self.runnable.append(&mut mem::take(&mut self.parked).into_keys().collect());
@@ -96,7 +101,8 @@ impl Backlog {
         heads.chain(self.runnable.first().copied()).min()
     }
 
-    /// Returns whether all heads have to stay parked.
+    /// Returns whether there is nothing to schedule: no head is runnable, and no peer may have
+    /// gained capacity for a parked head.
     pub(super) fn is_idle(&self) -> bool {
         self.runnable.is_empty() && self.unblocked.is_empty()
     }

@@ -20,7 +20,7 @@ pub(crate) type CallResult = Result<Envelope, NoAnswer>;
 
 pub(super) type OnResult = Box<dyn FnOnce(CallResult) + Send>;
 
-/// An open call. It can end in either of its two states:
+/// An open call. A call is either waiting or in flight, and can end in both states:
 ///
 /// ```text
 ///              a candidate is ready, and has capacity
@@ -31,15 +31,15 @@ pub(super) type OnResult = Box<dyn FnOnce(CallResult) + Send>;
 pub(super) struct Call {
     pub(super) route: Route,
     pub(super) msg: Bytes,
-    /// When the call fails, however often it has repeated its question.
+    /// When the call times out. Repeating the question does not extend this time.
     pub(super) times_out_at: Time,
-    /// The same time, as the questions carry it.
+    /// `times_out_at`, in the form in which the call's questions carry it.
     deadline: Deadline,
     /// The question in flight, or `None` while the call waits in the backlog.
     pub(super) attempt: Option<Attempt>,
     /// The peer that was asked last.
     asked: Option<Pid>,
-    /// `None` once the call is abandoned.
+    /// The closure that gets the result, or `None` once the call is abandoned.
     pub(super) on_result: Option<OnResult>,
 }
 
@@ -66,12 +66,15 @@ pub(crate) enum OnAbsence {
 /// queue.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Route {
-    /// In the order of preference. Most calls have few, and then save an allocation.
+    /// The peers to ask, in order of preference. Most calls have few candidates, so the `SmallVec`
+    /// saves an allocation.
     candidates: SmallVec<Pid, 4>,
-    /// At most one process of each candidate, latest last.
+    /// The processes that could not take the question, in the order in which they were skipped. The
+    /// list holds at most one process of each candidate.
     skipped: Vec<Skipped>,
     pub(super) on_absence: OnAbsence,
-    /// Gives `ask` queues of its own, so that the head of each queue is also its oldest.
+    /// Whether the call belongs to a set. This field keeps the calls of `ask`, which have a higher
+    /// priority, in separate queues, so that the head of each queue is also its oldest call.
     has_set: bool,
 }
 
@@ -80,10 +83,12 @@ pub(super) struct Route {
 struct Skipped {
     peer: Pid,
     process: Incarnation,
-    /// The error to return if no other candidate is left. `None` if the process has declined the
-    /// question. It is then never asked again, but its successor is worth waiting for.
+    /// The error to return if no other candidate is left, or `None` if the process has declined the
+    /// question. The call never asks a process again that has declined, but may wait for that
+    /// peer's next process.
     error: Option<NoAnswer>,
-    /// The link may have caused the error, so it holds only for this [`Peer::session`].
+    /// The [`Peer::session`] in which the process was skipped. A failure of the link may have
+    /// caused `error`, so the error no longer applies once the peer has come up again.
     session: u64,
 }
 
@@ -106,7 +111,7 @@ impl Call {
         }
     }
 
-    /// Returns the question for the attempt.
+    /// Records that `attempt` is in flight, and returns the question to send for it.
     pub(super) fn begin(&mut self, attempt: Attempt) -> Envelope {
         self.route.skipped.retain(|skipped| skipped.peer != attempt.peer);
         self.asked = Some(attempt.peer);
@@ -116,9 +121,10 @@ impl Call {
         Envelope { role: Role::QUESTION, ..message.for_incarnation(attempt.process) }
     }
 
-    /// Returns the peer that an error names: the one that has the question or will get it. If there
-    /// is none, it names a peer that the call waits for: the one that was asked last, or else the
-    /// preferred one.
+    /// Returns the peer to name in an error about this call. In order of preference, that is the
+    /// peer that has the question, the peer that will get it, or a peer that is still worth waiting
+    /// for. Among the peers worth waiting for, the one that was asked last comes first. If no peer
+    /// qualifies, returns the one that was asked last, if any.
     pub(super) fn awaited_peer(&self, peers: &Peers) -> Option<Pid> {
         if let Some(attempt) = self.attempt {
             return Some(attempt.peer);
@@ -150,7 +156,8 @@ impl Route {
         self.find(peers, |peer| peer.ready_process().is_some())
     }
 
-    /// Returns whether a call without a target has a candidate whose link is being established.
+    /// Returns whether the link to any candidate that was not skipped is still being established.
+    /// Call this only if `target` has found no ready candidate.
     pub(super) fn is_connecting(&self, peers: &Peers) -> bool {
         self.find(peers, Peer::is_ready_or_connecting).is_some()
     }
@@ -161,19 +168,22 @@ impl Route {
         })
     }
 
-    /// Returns `false` for a candidate that is no peer, or at which the question has failed.
+    /// Returns whether the call may wait for the candidate `pid`. It may not if the candidate is
+    /// not a peer of this server, or if the question has already failed there with an error.
     fn waits_for(&self, pid: Pid, peers: &Peers) -> bool {
         let Some(peer) = peers.get(&pid) else { return false };
         self.skipped(pid, peer).is_none_or(|skipped| skipped.error.is_none())
     }
 
-    /// Returns `false` if a drain has waited long enough for all candidates.
+    /// Returns whether the call has a candidate that it may still wait for. During a drain without
+    /// a fixed deadline, a candidate that has been absent for `TIME_TO_RETURN` no longer counts.
     pub(super) fn expects_candidate(&self, peers: &Peers) -> bool {
         let mut awaited = self.candidates.iter().filter(|pid| self.waits_for(**pid, peers));
         awaited.any(|pid| peers.get(pid).is_some_and(|peer| peer.absent_for < TIME_TO_RETURN))
     }
 
-    /// Returns the error for a call without a target, unless a candidate is worth waiting for.
+    /// Returns the error for a call that has no ready candidate, or `None` if any candidate is
+    /// still worth waiting for.
     pub(super) fn error(&self, call: CallId, own: Pid, peers: &Peers) -> Option<NoAnswer> {
         let mut first_error = None;
         for &pid in &self.candidates {
@@ -181,7 +191,8 @@ impl Route {
             let error = self.skipped(pid, peer).and_then(|skipped| skipped.error.clone());
             first_error.get_or_insert(error.or_else(|| peer.error_for(pid, call))?);
         }
-        // This may be the error of a peer that has been removed since.
+        // Prefer the error of the latest failed attempt, even if its peer has been removed from the
+        // configuration since.
         let last_error = self.skipped.iter().rev().find_map(|skipped| skipped.error.clone());
         last_error.or(first_error).or_else(|| Some(NoAnswer::none_listed(own, &self.candidates)))
     }

@@ -1,23 +1,26 @@
 //! The identity of a call, and its place in the order of calls.
 
-/// Identifies the calls that share one channel of results.
+/// Identifies a *set*: the calls of one `Caller` and its clones, which share a channel of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SetId(pub(super) u64);
 
 impl SetId {
-    /// For the calls of `ask`. An `Option` would make each comparison of two calls slower.
+    /// The id for the calls of `ask`, which belong to no set. An `Option<SetId>` would make each
+    /// comparison of two calls slower.
     pub(super) const NONE: Self = Self(0);
 }
 
-/// Identifies a call. The calls of a set are neighbours in this order, oldest first.
+/// Identifies a call. Ids sort by set and then by age, so the calls of one set form a contiguous
+/// range, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallId {
     pub(super) set: SetId,
     pub(super) serial: u64,
 }
 
-/// The order in which waiting calls send their questions: oldest first, but those of `ask` before
-/// those of sets, because only sets have a limit on their questions in flight.
+/// The position of a waiting call in the order in which questions are sent. The calls of `ask` go
+/// before the calls of sets, and within each group the oldest goes first. Only sets have a limit on
+/// their questions in flight, and that limit must not hold up an `ask`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Priority {
     pub(super) has_set: bool,

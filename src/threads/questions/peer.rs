@@ -31,20 +31,24 @@ pub(super) enum Status {
 #[derive(Default)]
 pub(super) struct Peer {
     pub(super) status: Status,
-    /// Gets a new value each time that the peer comes up, even with the same process.
+    /// Identifies the latest period in which the peer has been up. The value changes each time that
+    /// the peer comes up, even if its process is still the same.
     pub(super) session: u64,
     /// The peer's process that is known to hear this server. Any other process may stop without
     /// sending this server a last acknowledgement, so questions to it could not be repeated.
     pub(super) confirmed: Option<Incarnation>,
-    /// The last process that has stopped reading. It may still be up, to send its last answers.
+    /// The peer's last process that has stopped taking questions because it drains or shuts down.
+    /// The process may still be up, to send its last answers.
     pub(super) stopped: Option<Incarnation>,
     /// The last process that has closed its inbox without stopping.
     pub(super) closed: Option<Incarnation>,
-    /// A process that has closed its inbox or left for good, unless one has come up since. No
-    /// successor is expected, so the calls up to this serial number do not wait for one.
+    /// The process that has closed its inbox or left for good, and the newest serial number at that
+    /// time. No successor of that process is expected, so the calls up to that serial number do not
+    /// wait for this peer. The field is cleared when the peer comes up again.
     pub(super) last_process: Option<(Incarnation, u64)>,
-    /// How long a drain without a fixed deadline has gone on since the peer was last ready, and not
-    /// missed.
+    /// How long the peer has been absent during a drain without a fixed deadline. The peer counts
+    /// as absent while it is not ready for questions, or is listed in `Table::missed`. Calls stop
+    /// waiting for the peer once this time reaches `TIME_TO_RETURN`.
     pub(super) absent_for: Duration,
     pub(super) in_flight: InFlight,
 }
@@ -67,8 +71,9 @@ impl Peer {
         (!has_stopped_reading).then_some(process)
     }
 
-    /// Returns why a call should not wait for this peer, which is not ready. Returns `None` if the
-    /// peer is merely away.
+    /// Returns the error for a call that should not wait for this peer, because the peer has left
+    /// for good or has closed its inbox. Returns `None` if the peer is merely away. Call this only
+    /// for a peer that cannot take the question now.
     pub(super) fn error_for(&self, pid: Pid, call: CallId) -> Option<NoAnswer> {
         if self.last_process.is_some_and(|(_, serial)| call.serial <= serial) {
             return Some(NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false });
@@ -88,7 +93,7 @@ impl Peer {
         }
     }
 
-    /// Returns whether a process other than this one is up.
+    /// Returns whether the peer is up with a process other than `process`.
     pub(super) fn has_replaced(&self, process: Incarnation) -> bool {
         matches!(self.status, Status::Up(current) if current != process)
     }
@@ -97,33 +102,35 @@ impl Peer {
 /// The questions to one peer that have entered their outbox, and are still open.
 #[derive(Default)]
 pub(super) struct InFlight {
-    /// This server chooses the numbers itself, so a cheap hash is safe.
+    /// The call of each open question, by the question's number. This server chooses the numbers
+    /// itself, so a cheap hash function is safe.
     by_number: FxHashMap<u32, CallId>,
-    /// How many of them belong to sets.
+    /// How many of the open questions belong to the calls of a set, rather than to `ask`.
     of_sets: usize,
-    /// `None` until the first question.
+    /// The outbox for the questions to this peer. It is opened for the first question.
     outbox: Option<Sender<Envelope>>,
 }
 
 /// How many questions each peer may have open.
 #[derive(Clone, Copy)]
 pub(super) struct QuestionLimits {
-    /// For the questions of sets.
+    /// The maximum number of open questions that belong to sets. Questions of `ask` do not count.
     pub(super) max_in_flight: usize,
-    /// For all questions that have not left yet.
+    /// The maximum number of questions in the outbox for the peer, from `ask` and from sets.
     pub(super) outbox: usize,
 }
 
 impl QuestionLimits {
     pub(super) fn admits(self, peers: &Peers, pid: Pid, call: Priority) -> bool {
         let Some(Peer { in_flight, .. }) = peers.get(&pid) else { return false };
-        // A question stays in the outbox even if its call has ended.
+        // Check the length of the outbox itself, because a question stays in the outbox even after
+        // its call has ended.
         let is_full = in_flight.outbox.as_ref().is_some_and(|outbox| outbox.len() >= self.outbox);
         !is_full && (!call.has_set || in_flight.of_sets < self.max_in_flight)
     }
 }
 
-/// A question for which its outbox has space.
+/// A question that is ready to be sent, together with an outbox that has space for it.
 #[must_use]
 pub(super) struct Admitted {
     pub(super) outbox: Sender<Envelope>,
@@ -132,7 +139,8 @@ pub(super) struct Admitted {
 
 impl Admitted {
     pub(super) fn send(self) {
-        // This fails only if the server is ending or has failed, which is about to end all calls.
+        // Sending fails only if the server is ending or has failed. In both cases, the server is
+        // about to end all calls.
         let _ = self.outbox.send(self.question);
     }
 }

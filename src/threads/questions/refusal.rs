@@ -1,8 +1,9 @@
-//! How a server says no to a question.
+//! The encoding of the answers with which a server refuses or declines a question.
 //!
-//! It sends an answer with one bit of the question's number flipped. A build that knows no refusals
-//! has no such question open, and drops the envelope like a late answer. The message is the reason
-//! for a refusal, or for a declined question one byte that no text contains.
+//! The server sends an answer in which one bit of the question's number is flipped. If the asker
+//! runs an older build that does not know refusals, it finds no open question with that number, and
+//! drops the envelope like a late answer. For a refusal, the message is the reason. For a declined
+//! question, the message is a single byte that never occurs in UTF-8 text.
 
 use std::fmt::Display;
 
@@ -12,8 +13,9 @@ use super::deadline::QuestionId;
 use crate::message::Envelope;
 use crate::text::shortened;
 
-/// The flipped bit. No question of this build has it set. An older build could mistake a refusal
-/// only for the answer to a call that has stayed open for 2³¹ further calls.
+/// The bit of a question's number that marks an answer as a refusal or a decline. This build never
+/// sets the bit in a question. An older build may set it, and could then mistake a refusal for the
+/// answer to another call, but only if one of the two calls has stayed open for 2³¹ further calls.
 pub(crate) const FLAG: u32 = 1 << 31;
 
 /// The longest reason, in bytes.
@@ -31,7 +33,8 @@ pub(crate) enum Meaning {
 }
 
 impl Meaning {
-    /// Returns the number of the question that the envelope answers, and what it says.
+    /// Returns the number of the question to which `answer` responds, and whether that question was
+    /// answered, refused or declined.
     pub(crate) fn of(answer: &Envelope) -> (u32, Self) {
         let number = QuestionId::of(answer).number;
         let meaning = if number & FLAG == 0 {
@@ -46,14 +49,16 @@ impl Meaning {
     }
 }
 
-/// Returns the envelope that says no to a question. `msg` is [`DECLINED`], or from [`reason`].
+/// Returns the envelope that refuses or declines a question. `msg` must be the result of [`reason`]
+/// to refuse, or [`DECLINED`] to decline.
 pub(crate) fn reply(question: &Envelope, msg: Bytes) -> Envelope {
     let mut reply = question.reply(msg);
     reply.msg_id ^= i64::from(FLAG);
     reply
 }
 
-/// Returns the message of a refusal. It fits into [`MAX_REASON`], and into `max_message` bytes.
+/// Returns the message of a refusal: `text`, shortened to at most [`MAX_REASON`] bytes and at most
+/// `max_message` bytes.
 pub(crate) fn reason(text: impl Display, max_message: u32) -> Bytes {
     Bytes::copy_from_slice(shortened(text, MAX_REASON.min(max_message as usize)).as_bytes())
 }

@@ -1,8 +1,9 @@
 //! The open calls of a server, and what each event does to them.
 //!
-//! Few questions are in flight, so an event about a peer reaches them at once. It sends no question
-//! itself, but only wakes calls in the [`Backlog`]. Those are [scheduled](Table::schedule) by their
-//! [`Priority`] before the lock is freed, so none overtakes another.
+//! An event about a peer, such as a restart, is applied at once to all questions in flight to that
+//! peer, because there are few of them. The event sends no question itself, and only wakes the
+//! waiting calls in the [`Backlog`]. Before the table is unlocked, those calls are
+//! [scheduled](Table::schedule) in the order of their [`Priority`], so no call overtakes another.
 
 #[cfg(test)]
 pub(super) mod inspect;
@@ -30,19 +31,21 @@ use crate::threads::drain::TIME_TO_RETURN;
 use crate::threads::request::Request;
 use crate::time::Time;
 
-/// The step from the number of one question to that of the next. An application can overwrite the
-/// public `msg_id` of an answer, typically with a small number. A large step makes it unlikely that
-/// this number belongs to another open question, and an odd one still uses all numbers.
+/// The difference between the numbers of two consecutive questions. An application can overwrite
+/// the public `msg_id` of an answer, typically with a small number. A large step makes it unlikely
+/// that such a number belongs to another open question. The step is odd, so that the sequence still
+/// reaches every number.
 const NUMBER_STEP: u32 = 0x1e37_79b9;
 
 /// The limits of the table of calls.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallLimits {
-    /// How many questions of sets may be in flight to one peer. Calls of `ask` do not count, because
-    /// threads limit their number.
+    /// How many questions of sets (the calls of `Caller`s) may be in flight to one peer. Calls of
+    /// `ask` do not count, because each one blocks a thread, which already limits their number.
     pub(crate) max_in_flight: usize,
-    /// How many calls are scheduled, time out or are abandoned while the table stays locked, so that
-    /// neither the heartbeats nor other callers wait long for it.
+    /// The maximum number of calls that one operation schedules, times out or abandons while it
+    /// holds the table's lock. The limit keeps the lock from delaying heartbeats and other calls
+    /// for long.
     pub(crate) work_budget: usize,
 }
 
@@ -84,14 +87,18 @@ pub(crate) struct Table {
     calls: BTreeMap<CallId, Box<Call>>,
     peers: Peers,
     backlog: Backlog,
-    /// `false` once a fixed drain leaves no time to wait for a peer.
+    /// Whether a call may wait for a candidate to become ready. This becomes `false` once a drain
+    /// with a fixed deadline has used up its time for waiting for peers.
     waits_for_peers: bool,
-    /// The peers for which a call has waited in vain, and which have not answered since. `None`
-    /// until the first [`watch`](Self::watch).
+    /// The peers at which a call has timed out, or has failed with `PeerGone` although it was
+    /// willing to wait. A peer leaves the set when it answers or refuses a question. `None` until
+    /// the first [`watch`](Self::watch), because only a drain without a fixed deadline needs the
+    /// set.
     missed: Option<BTreeSet<Pid>>,
     /// The sets whose results the application still wants.
     sets: BTreeSet<SetId>,
-    /// When the calls of those sets time out.
+    /// When each open call of a set times out. Calls of `ask` are not listed, because their own
+    /// threads time them out.
     timeouts: BTreeSet<(Time, CallId)>,
     /// When the output thread will call `handle_timeout` at the latest.
     alarm: Time,
@@ -120,7 +127,8 @@ impl Table {
         requests: Sender<Request>,
         open_outbox: impl Fn(Pid) -> Sender<Envelope> + Send + 'static,
     ) -> Self {
-        // Nobody blocks in the outbox, so it needs space for at least one question.
+        // The table never blocks while it sends a question, so the outbox needs space for at least
+        // one.
         let outbox = outbox_capacity.clamp(1, max_in_flight);
         Self {
             own,
@@ -156,18 +164,21 @@ impl Table {
         set
     }
 
-    /// Keeps a set from starting further calls. Returns the serial number of its newest open one.
+    /// Keeps a set from starting further calls. Returns the serial number of the set's newest open
+    /// call, or `None` if the set has no open call.
     pub(super) fn close_set(&mut self, set: SetId) -> Option<u64> {
         self.sets.remove(&set);
         let range = CallId { set, serial: 0 }..=CallId { set, serial: u64::MAX };
         self.calls.range(range).next_back().map(|(id, _)| id.serial)
     }
 
-    /// Abandons the newest calls of a set up to the serial number `newest`. Returns their closures,
-    /// which the caller must drop without the lock, and the number at which to continue.
+    /// Abandons at most `work_budget` calls of a set, going backwards from the serial number
+    /// `newest`. Returns the closures of these calls, which must be dropped only after the table is
+    /// unlocked. If calls remain, also returns the serial number at which to continue.
     pub(super) fn abandon(&mut self, set: SetId, newest: u64) -> (Vec<OnResult>, Option<u64>) {
         let range = CallId { set, serial: 0 }..=CallId { set, serial: newest };
-        // The newest call goes first, so that no waiting one takes the place of an older one.
+        // Abandon the newest calls first. Otherwise an older call would free capacity at its peer,
+        // and a waiting call of the same set would use it to send its question.
         let mut ids = self.calls.range(range).rev().map(|(id, _)| *id);
         let batch: Vec<_> = ids.by_ref().take(self.work_budget).collect();
         let next = ids.next().map(|id| id.serial);
@@ -175,7 +186,8 @@ impl Table {
         for id in batch {
             let Some(call) = self.calls.get_mut(&id) else { continue };
             closures.extend(call.on_result.take());
-            // The peer may yet answer a question that has left, so that one still counts as in flight.
+            // Keep the call open if its question may have reached the peer. The peer may yet
+            // answer, so the question must still count as in flight.
             if !call.may_have_run() {
                 self.close(id, None);
             }
@@ -199,7 +211,8 @@ impl Table {
             self.set_alarm(call.times_out_at);
         }
         let priority = Priority::of(id);
-        // A call that is waiting to be scheduled could be older, and want the same peer.
+        // Send at once only if the backlog has nothing to schedule. Otherwise this call could
+        // overtake an older one that wants the same peer.
         let target = call.route.target(&self.peers).filter(|_| self.backlog.is_idle());
         let target = target.filter(|pid| self.may_send(*pid, priority));
         let mut question = None;
@@ -219,7 +232,7 @@ impl Table {
     fn set_alarm(&mut self, time: Time) {
         if time < self.alarm {
             self.alarm = Time::START;
-            // An output thread that has exited leaves no call open.
+            // Sending fails only if the output thread has exited, and then no call is left open.
             let _ = self.requests.send(Request::TimeOutCalls);
         }
     }
@@ -253,7 +266,8 @@ impl Table {
         self.backlog.wake_all();
     }
 
-    /// Records the process that receives new questions, once it is [confirmed](Peer::confirmed).
+    /// Records that a process of a peer has come up. The process gets new questions only once it is
+    /// also [known to hear this server](Peer::confirmed).
     pub(crate) fn note_up(&mut self, pid: Pid, process: Incarnation) {
         let session = self.take_serial();
         let Some(peer) = self.peers.get_mut(&pid) else { return };
@@ -263,12 +277,14 @@ impl Table {
         self.backlog.wake_all();
     }
 
-    /// Records that a peer gets no new questions. Those that are open stay open.
+    /// Records that a peer is away, so that it gets no new questions. The questions that are
+    /// already in flight to the peer stay open.
     pub(crate) fn note_away(&mut self, pid: Pid) {
         self.set_status(pid, Status::Away);
     }
 
-    /// Works like [`note_away`](Self::note_away), for a peer that has finished.
+    /// Records that a peer has finished. As after [`note_away`](Self::note_away), the peer gets no
+    /// new questions, and the questions in flight stay open.
     pub(crate) fn note_finished(&mut self, pid: Pid) {
         self.set_status(pid, Status::Finished);
     }
@@ -302,8 +318,9 @@ impl Table {
         self.expect_no_successor(peer, process);
     }
 
-    /// Records that a process has closed its inbox without stopping. Neither the `unread` questions
-    /// nor later ones can run, so their errors will say that.
+    /// Records that a process has closed its inbox without stopping. The `unread` questions cannot
+    /// have run, and neither can questions that leave their outbox later. If their calls fail, the
+    /// errors therefore have `may_have_run` set to `false`.
     pub(crate) fn note_closed(&mut self, pid: Pid, process: Incarnation, unread: &[Envelope]) {
         for question in unread {
             if let Some(attempt) = self.attempt_mut(pid, question) {
@@ -317,8 +334,9 @@ impl Table {
         }
     }
 
-    /// Records that a draining or stopping process takes no more questions. The calls repeat the
-    /// `unread` ones, and those that have not left. The others may yet be answered.
+    /// Records that a draining or stopping process takes no more questions. The `unread` questions
+    /// and those that are still in the outbox have not run, so their calls return to the backlog to
+    /// ask again. The other questions stay open, because the process may yet answer them.
     pub(crate) fn note_stopping(&mut self, pid: Pid, process: Incarnation, unread: &[Envelope]) {
         for question in unread {
             #[cfg(test)]
@@ -367,7 +385,8 @@ impl Table {
 
     /// Passes an answer to its call. Drops the answer if the question is no longer open.
     pub(crate) fn answer(&mut self, mut answer: Envelope) {
-        // The sender's options must not apply if the application forwards the answer.
+        // Clear the delivery options that the answering server has set, so that they do not apply
+        // if the application forwards the answer.
         answer.delivery = Delivery::NONE;
         #[cfg(test)]
         self.passed.push(Passed::Answer(answer.clone()));
@@ -397,7 +416,8 @@ impl Table {
             ReturnReason::Restarted | ReturnReason::PeerDown | ReturnReason::Removed => {
                 attempt.peer_gone()
             }
-            // A question is for one process, whose limit never changes.
+            // The question cannot have run. It is addressed to a single process, whose size limit
+            // never changes, so it was too large for that process from the start.
             ReturnReason::TooLarge { .. } => {
                 NoAnswer::Returned { pid, reason, may_have_run: false }
             }
@@ -406,8 +426,9 @@ impl Table {
         self.fail(id, error);
     }
 
-    /// Times out the calls of sets. Returns when to call this again, unless a
-    /// [request](Request::TimeOutCalls) comes first.
+    /// Times out the overdue calls of sets, at most `work_budget` of them. Returns when to call
+    /// this method again. If the table has work before that time, it sends the output thread a
+    /// [request](Request::TimeOutCalls).
     pub(crate) fn handle_timeout(&mut self, now: Time) -> Time {
         for _ in 0..self.work_budget {
             let Some(&(_, id)) = self.timeouts.first().filter(|(time, _)| now >= *time) else {
@@ -427,13 +448,15 @@ impl Table {
         }
     }
 
-    /// Lets another `step` of a drain without a fixed deadline pass, in which calls wait only
-    /// briefly for an absent peer.
+    /// Adds `step` to the time for which each absent peer has been absent. This runs periodically
+    /// during a drain without a fixed deadline, in which calls wait for an absent peer only for
+    /// `TIME_TO_RETURN`.
     pub(crate) fn watch(&mut self, step: Duration) {
         let missed = self.missed.get_or_insert_default();
         for (pid, peer) in &mut self.peers {
-            // Only an answer ends the absence of a missed peer. Otherwise each message in the inbox
-            // could wait anew for a peer that crashes at every question.
+            // A peer in `missed` counts as absent until it answers, even if it is ready. Otherwise,
+            // if a peer crashed at every question, a call for each message in this server's inbox
+            // could wait for that peer anew.
             let is_present = peer.ready_process().is_some() && !missed.contains(pid);
             let before = peer.absent_for;
             peer.absent_for = if is_present { Duration::ZERO } else { before + step };
@@ -496,13 +519,15 @@ impl Table {
         }
     }
 
-    /// Returns whether a peer has capacity for a call, and no earlier call waits for that.
+    /// Returns whether a peer has capacity for a call's question, and no call with a higher
+    /// priority is waiting for that capacity.
     fn may_send(&self, pid: Pid, call: Priority) -> bool {
         self.backlog.first_blocked(pid).is_none_or(|first| call <= first)
             && self.limits.admits(&self.peers, pid, call)
     }
 
-    /// Returns the error for a call without a target, unless it should wait for one.
+    /// Returns the error with which to fail a call that has no ready candidate, or `None` if the
+    /// call should keep waiting for one.
     fn reason_not_to_wait(&self, id: CallId, call: &Call) -> Option<NoAnswer> {
         let error = call.route.error(id, self.own, &self.peers);
         let waits = match call.route.on_absence {
@@ -528,7 +553,8 @@ impl Table {
     fn begin_attempt(&mut self, id: CallId, call: &mut Call, pid: Pid) -> Option<Admitted> {
         let peer = self.peers.get_mut(&pid)?;
         let process = peer.ready_process()?;
-        // The numbers wrap around, and a call with a long timeout may still hold the next one.
+        // Skip numbers that are still in use. The numbers wrap around, and a call with a long
+        // timeout may still hold the next one.
         let number = loop {
             let number = self.next_number;
             self.next_number = number.wrapping_add(NUMBER_STEP) & !refusal::FLAG;
@@ -550,8 +576,9 @@ impl Table {
         self.backlog.unblock(attempt.peer);
     }
 
-    /// Closes the questions to a peer that will get no answer. One that may have run fails its call,
-    /// and any other is repeated.
+    /// Closes the open questions to `peer` for which `is_hopeless` says that no answer will come.
+    /// If a question may have run, its call fails. Otherwise the call returns to the backlog to ask
+    /// again.
     fn give_up(&mut self, peer: Pid, is_hopeless: impl Fn(&Attempt) -> bool) {
         for (id, attempt) in self.attempts(peer, is_hopeless) {
             if attempt.may_have_run {
@@ -562,7 +589,9 @@ impl Table {
         }
     }
 
-    /// Ends a call with this error, unless another process could still take its question.
+    /// Handles the failure of a call's question. The call ends with `error` if the question may
+    /// have run, or exceeds this server's own size limit. Otherwise the call looks for another
+    /// process to ask.
     fn fail(&mut self, id: CallId, error: NoAnswer) {
         let limit = self.max_message as usize;
         if error.may_have_run() || self.calls.get(&id).is_some_and(|call| call.msg.len() > limit) {
@@ -572,7 +601,8 @@ impl Table {
         }
     }
 
-    /// Repeats a question that has not run, but not at the same process.
+    /// Returns a call whose question has not run to the backlog, and makes the call skip the
+    /// process that it has just asked.
     fn skip(&mut self, id: CallId, error: Option<NoAnswer>) {
         let Some(call) = self.calls.get_mut(&id) else { return };
         let Some(attempt) = call.attempt else { return };
@@ -620,7 +650,8 @@ impl Table {
                 .diagnose(|pid| Some(Diagnosis::new(pid, call.route.condition(pid, &self.peers)?)));
         }
         if let (Some(missed), Some(result)) = (&mut self.missed, &result) {
-            // With `fail_fast`, the caller expects peers to be gone.
+            // A call with `fail_fast` expects that peers may be gone, and has not waited for them.
+            // Its `PeerGone` error therefore does not add the peer to `missed`.
             let has_waited = call.route.on_absence == OnAbsence::Wait;
             match *result {
                 Ok(ref answer) => _ = missed.remove(&answer.from),

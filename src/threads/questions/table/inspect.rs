@@ -18,7 +18,8 @@ use crate::threads::questions::call::Call;
 pub(crate) enum Passed {
     /// A call has chosen a process for this question.
     Asked(Envelope),
-    /// The call with this message has taken back its question, which it says has not run.
+    /// The call with this message has withdrawn its question in order to ask again, because the
+    /// table considers that question not to have run.
     Repeated(Bytes),
     /// An answer arrived, possibly after its call had ended.
     Answer(Envelope),
@@ -81,7 +82,8 @@ impl Table {
         self.backlog.is_idle()
     }
 
-    /// Makes the table use the outbox that `wrap` returns for each real one.
+    /// Makes the table pass each outbox that it opens to `wrap`, and send its questions to the
+    /// outbox that `wrap` returns.
     pub(crate) fn wrap_outboxes(
         &mut self,
         wrap: impl Fn(Sender<Envelope>) -> Sender<Envelope> + Send + 'static,
