@@ -11,7 +11,9 @@ use crate::threads::counters::Counters;
 use crate::threads::questions::deadline::QuestionId;
 use crate::time::Time;
 
-/// Drops the questions and answers for which nobody waits. Both threads and all askers share it.
+/// Decides whether the asker of a received question still waits for the answer, so that expired
+/// questions and answers can be dropped. The input thread, the output thread and all of this
+/// server's `Asker`s share this state.
 #[derive(Debug)]
 pub(crate) struct Answering {
     /// For each peer, its process that came up last.
@@ -29,9 +31,10 @@ pub(crate) struct Answering {
 #[derive(Clone, Copy, Debug)]
 struct Process {
     incarnation: Incarnation,
-    /// The largest message that it accepts, in bytes.
+    /// The largest message that the process accepts, in bytes.
     max_message: u32,
-    /// Whether it has stopped or finished, which ends all its calls. A drain does not.
+    /// Whether the process has stopped or finished, and so no longer waits for any answer. A
+    /// process that only drains still waits for its answers.
     has_ended: bool,
 }
 
@@ -67,16 +70,17 @@ impl Answering {
         }
     }
 
-    /// Records that the process which came up last has stopped or finished.
+    /// Records that the peer's latest process has stopped or finished.
     pub(crate) fn note_ended(&self, peer: Pid) {
         if let Some(Some(process)) = self.askers.lock().get_mut(&peer) {
             process.has_ended = true;
         }
     }
 
-    /// Prepares a received question for the inbox, by moving its deadline to this server's clock.
-    /// Returns `false` if the caller must drop it instead, because the asker's clock, which has
-    /// reached `asker_time`, is past the deadline.
+    /// Decides whether a received question may enter the inbox. `asker_time` is a time that the
+    /// asker's clock is known to have reached. If that time is past the question's deadline,
+    /// returns `false`, and the question must be dropped. Otherwise converts the deadline in the
+    /// question to this server's clock.
     pub(crate) fn admit(&self, question: &mut Envelope, asker_time: Time) -> bool {
         let QuestionId { number, deadline } = QuestionId::of(question);
         if deadline.has_passed(asker_time) {
@@ -85,8 +89,8 @@ impl Answering {
             self.expired.lock().push(question.clone());
             return false;
         }
-        // Read the clock anew. If this thread was paused since its turn began, the time of the turn
-        // would make the deadline too early.
+        // Read the clock, instead of using the time at which the turn began. If this thread has
+        // been suspended since then, the older time would make the deadline too early.
         let deadline = deadline.translate(asker_time, self.clock.now());
         question.msg_id = QuestionId { number, deadline }.to_msg_id();
         true
@@ -111,8 +115,9 @@ impl Answering {
         Some(process.map_or(u32::MAX, |process| process.max_message).min(self.max_message))
     }
 
-    /// Lets an answer leave its outbox. Returns `false` if the caller must drop it instead, because
-    /// its question has expired.
+    /// Returns whether an answer that leaves its outbox may be sent. If the deadline of its
+    /// question has passed, counts the answer as expired and returns `false`, and the answer must
+    /// be dropped.
     pub(crate) fn release(&self, answer: &Envelope, now: Time) -> bool {
         if !has_expired(answer, now) {
             return true;
@@ -134,7 +139,8 @@ impl Answering {
     }
 }
 
-/// Returns whether the call of a received question, or of its answer, has timed out.
+/// Returns whether the deadline in `envelope` has passed. The envelope must be a received question,
+/// or the answer to one.
 pub(super) fn has_expired(envelope: &Envelope, now: Time) -> bool {
     QuestionId::of(envelope).deadline.has_passed(now)
 }

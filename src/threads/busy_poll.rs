@@ -1,9 +1,11 @@
 //! Decides whether the output thread polls for work before it sleeps.
 //!
-//! Only trying shows whether polling pays, because it shortens the very waits that it depends on.
-//! So the thread keeps an account. Work that arrives while it polls has saved a wake-up, and any
-//! other poll has wasted its whole time. That includes a poll whose yield gave the core away for a
-//! time slice. The thread polls only while the waste, less the savings, is a small share of its time.
+//! The thread can find out whether polling pays only by trying it, because polling itself shortens
+//! the waits for work that the thread measures. So the thread keeps an *account* of the time that
+//! its polls have saved and wasted. A poll that finds work within `POLL_TIME` has saved the cost of
+//! a wake-up. Any other poll has wasted its whole duration, for example one that yielded the core
+//! to another thread for a full time slice. The thread polls only while the waste, minus the
+//! savings, is a small share of its time.
 
 use std::thread;
 use std::time::Duration;
@@ -16,9 +18,9 @@ use crate::time::Time;
 #[non_exhaustive]
 pub enum BusyPoll {
     /// The output thread polls for up to 250 µs before it sleeps, as long as more work usually
-    /// arrives that soon. If it does not, or if the machine is busy, the thread spends less than 1 %
-    /// of its time on further tries. It does not poll after it has sent several questions or answers
-    /// at once.
+    /// arrives that soon. If work usually arrives later, or if the machine is busy, the thread
+    /// spends less than 1 % of its time on further attempts to poll. It does not poll after it has
+    /// sent several questions or answers at once.
     #[default]
     Adaptive,
     /// The threads sleep as soon as there is no work.
@@ -28,8 +30,8 @@ pub enum BusyPoll {
 /// How long a thread polls for work before it sleeps.
 const POLL_TIME: Duration = Duration::from_micros(250);
 
-/// The thread does not poll after a wait this long, because polling could not have shortened that
-/// wait to [`POLL_TIME`].
+/// If the last wait for work took at least this long, the thread does not poll during the next
+/// wait. Polling could not have shortened so long a wait to [`POLL_TIME`].
 const LONG_WAIT: Duration = Duration::from_micros(600);
 
 /// What it costs to wake a thread.
@@ -38,11 +40,13 @@ const WAKE_UP: Duration = Duration::from_micros(20);
 /// Polling may waste at most `1 / PARTS` of the thread's time.
 const PARTS: u32 = 128;
 
-/// How much waste the account can absorb at once, so that a hiccup of the machine does not stop the
-/// polling. No single poll is charged more, even if the process was suspended in it.
+/// The largest credit that the thread can build up, as polling time that it may waste. The credit
+/// keeps a brief delay on the machine from stopping the polling. No single poll is charged more
+/// than this amount, even if the process was suspended during the poll.
 const RESERVE: Duration = Duration::from_millis(5);
 
-/// While the thread polls, it yields the processor after each attempt, so that other threads can run.
+/// Decides whether an idle output thread polls for work or sleeps. While the thread polls, it
+/// yields the processor after each attempt, so that other threads can run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Poller {
     mode: BusyPoll,
@@ -50,7 +54,9 @@ pub(crate) struct Poller {
     since: Option<Time>,
     is_polling: bool,
     was_wait_short: bool,
-    /// The account, as the time from which the thread may poll. A time in the past is a credit.
+    /// The time from which the thread may poll again, which also serves as the account of waste and
+    /// savings. Wasted time moves it later, and saved time moves it earlier, each multiplied by
+    /// `PARTS`. A time in the past is a credit.
     pauses_until: Time,
 }
 
@@ -117,8 +123,9 @@ mod tests {
             Self { poller: Poller::new(mode), now: Time::after_start(SECOND) }
         }
 
-        /// Waits for work that takes `awake` to arrive if the thread polls, and otherwise `asleep`.
-        /// Returns for how long the thread has polled.
+        /// Simulates one wait for work, and returns how long the thread has polled. The work
+        /// arrives after the time `awake` if the thread polls until then, and otherwise after the
+        /// time `asleep`.
         fn wait(&mut self, awake: Duration, asleep: Duration, each_yield: Duration) -> Duration {
             let began = self.now;
             while self.now - began < awake && self.poller.stays_awake(self.now) {
@@ -132,7 +139,7 @@ mod tests {
             polled
         }
 
-        /// Repeats such a wait for ten seconds, and returns the share of the time spent polling.
+        /// Repeats `wait` for ten seconds, and returns the share of the time spent polling.
         fn share(&mut self, awake: Duration, asleep: Duration, each_yield: Duration) -> f64 {
             let began = self.now;
             let mut polled = Duration::ZERO;

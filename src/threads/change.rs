@@ -23,7 +23,8 @@ pub(crate) struct Change {
     pub(crate) receivers: Vec<PeerReceiver>,
     /// New connections to peers whose url changed.
     pub(crate) rerouted: Vec<(Pid, Box<dyn Outlet>)>,
-    /// The keys of a cluster with TLS, unless the configuration is unchanged.
+    /// The TLS keys to use from now on. `None` if the cluster has no TLS, or if the configuration
+    /// is unchanged.
     pub(crate) keys: Option<Arc<Keyring>>,
     /// Tells the caller of `reconfigure` that both threads have applied the change.
     pub(crate) done: Sender<()>,

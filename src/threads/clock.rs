@@ -24,8 +24,8 @@ impl Clock {
     }
 }
 
-/// The server's clock, for the code that the application's threads call, and that therefore does
-/// not get the time as an argument. The simulation provides a virtual one.
+/// Provides the server's time to code that does not get the time as an argument, because the
+/// application's threads call it. The simulation implements this trait with a virtual clock.
 pub(crate) trait TimeSource: Debug + Send + Sync + RefUnwindSafe {
     fn now(&self) -> Time;
 }

@@ -13,24 +13,29 @@ use crate::message::Envelope;
 use crate::threads::clock::FOREVER;
 use crate::time::Time;
 
-/// How long outboxes and calls wait in each absence of a peer, during a drain without a fixed
-/// deadline. That covers a quick restart. A longer wait would delay the save of each service when a
-/// whole cluster stops at once, and a supervisor's kill could then come first.
+/// How long outboxes and calls wait for a peer each time that the peer goes away, during a drain
+/// without a fixed deadline. The time is enough for a quick restart of the peer.
+///
+/// The wait is short because, when a whole cluster stops at once, it delays the moment at which
+/// each service saves its state. A process manager could kill the service before that moment.
 pub(crate) const TIME_TO_RETURN: Duration = Duration::from_secs(2);
 
-/// A drain, which bounds the rest of the server's life.
+/// The deadlines of a drain that has begun. They limit every later wait of the server.
 pub(super) struct Drain {
     pub(super) times_out_at: Time,
-    /// Whether the deadline has come before the application ended the server, which therefore shuts
-    /// down by itself.
+    /// Whether `times_out_at` was reached before the application ended the server. The server then
+    /// shuts down by itself.
     pub(super) has_timed_out: bool,
-    /// Whether the drain has had its deadline from the beginning.
+    /// Whether the drain was started with a timeout, which makes it a *fixed* drain. Any other
+    /// drain gets a deadline only from `Request::LimitDrain`.
     pub(super) is_fixed: bool,
-    /// Until when to wait for a peer that is away already. A fixed drain waits for no peer beyond
-    /// this time, because the application needs the rest of the timeout to handle its inbox.
+    /// When to stop waiting for a peer that was already away when the drain began. In a fixed
+    /// drain, outboxes and calls wait for no absent peer beyond this time, because the application
+    /// needs the rest of the timeout to handle its inbox.
     pub(super) lingers_until: Time,
-    /// An unused outbox. A worker may drop the mailbox when its inbox ends, and that must not tell
-    /// the peers that this server has finished.
+    /// An unused outbox, which keeps the server from finishing. The application may drop its
+    /// mailbox when the inbox ends. If that dropped the last outbox, the server would tell its
+    /// peers that it has finished for good.
     _placeholder: Sender<Envelope>,
 }
 
@@ -38,15 +43,16 @@ pub(super) struct Drain {
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     pub(crate) holdups: Vec<Holdup>,
-    /// The peers that open calls wait for, in words.
+    /// The peers that open calls wait for, as text for the log, such as "peer 3 and peer 4".
     pub(crate) called: Option<String>,
 }
 
-/// A peer that has held up an outbox, a flush or the last messages, and has taken no message since.
+/// A peer that delays a draining server: an outbox, a flush or the server's ending has had to wait
+/// for the peer, and no message has entered the peer's inbox since.
 ///
-/// A flush or an outbox that gives up does not end the holdup, because the application may be about
-/// to try again. Nor does a fragment, because each process in a crash loop would acknowledge it
-/// anew.
+/// The peer still counts as delaying the server after the flush or the outbox has given up, because
+/// the application may be about to try again. An acknowledged fragment of a message is no progress
+/// either, because each process of a peer in a crash loop would acknowledge that fragment anew.
 #[derive(Debug)]
 pub(crate) struct Holdup {
     pub(crate) peer: Pid,
@@ -60,7 +66,8 @@ pub(crate) enum PeerActivity {
     Running,
     /// The peer drains or shuts down, so only its next process can take a message.
     Stopping,
-    /// The peer is away, or has not stayed for longer than it could in a crash loop.
+    /// The peer is away. A peer that has been present or stopping for less than `TIME_TO_RETURN`
+    /// also counts as away, because it may be in a crash loop.
     Away,
 }
 
@@ -86,14 +93,15 @@ impl Drain {
         }
     }
 
-    /// Returns until when an outbox may wait for a peer that went away, or began to exit, at
-    /// `since`.
+    /// Returns the time at which an outbox must stop waiting for a peer. `since` is the time at
+    /// which the peer went away or began to exit.
     pub(super) fn outbox_waits_until(&self, since: Time) -> Time {
         let time_to_return = if self.is_fixed { Duration::ZERO } else { TIME_TO_RETURN };
         self.lingers_until.max(since + time_to_return)
     }
 
-    /// Extends the timeout by `pause`, in which the application was suspended too.
+    /// Postpones the drain's deadlines by the length of a suspension of this process, because the
+    /// application could not handle its inbox during that time.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.times_out_at += pause;
         self.lingers_until += pause;

@@ -1,15 +1,17 @@
-//! Detects pauses: periods in which the input or output thread could not run, for example because
-//! the process was stopped.
+//! Detects suspensions: periods in which the input or output thread could not run, for example
+//! because of Ctrl-Z or a frozen virtual machine.
 //!
-//! Healthy peers seem silent during a pause, so the thread then extends its timers, through the
-//! methods called `handle_pause`. If you add a timer that waits for a peer, give it such a method.
-//! Three kinds of times stay where they are: the timeouts of `ask` and `flush`, by which their
-//! callers expect to return, the times that explain an outage, and the intervals of periodic work.
+//! Healthy peers seem silent during a suspension, so the thread extends its timers afterwards,
+//! through the methods called `handle_pause`. If you add a timer that waits for a peer, give it
+//! such a method. Three kinds of times are not adjusted: the timeouts of `ask` and `flush`, because
+//! their callers expect to return on time, the times in the diagnosis of an outage, and the
+//! intervals of periodic work.
 //!
-//! It would be simpler to stop the clock during a pause. But the two threads share the clock, and
-//! one can stall alone, for example in a slow log subscriber. Stopping the clock would then keep
-//! the other thread from sending heartbeats, and letting it run would make the stalled thread time
-//! out its peers. A stopped clock would also distort the timestamps that congestion control uses.
+//! It would be simpler to stop the clock during a suspension. But the two threads share the clock,
+//! and one can stall alone, for example in a slow log subscriber. Stopping the clock would then
+//! keep the other thread from sending heartbeats, and letting the clock run would make the stalled
+//! thread time out its peers. A stopped clock would also distort the timestamps that congestion
+//! control uses.
 
 mod run_delay;
 

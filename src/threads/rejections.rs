@@ -127,9 +127,10 @@ impl RejectionReporter {
 }
 
 impl Recent {
-    /// While rejections continue, the time between `Rejected` events doubles. Returns whether the
-    /// last event is recent enough to keep doubling. That holds for twice the current `interval`.
-    /// For example, with an interval of 4 s, the doubling starts over after 8 s without an event.
+    /// Returns whether the last `Rejected` event is so recent that the rejections count as
+    /// continuing, in which case the time between events keeps doubling. An event stays recent for
+    /// twice the current `interval`. For example, with an interval of 4 s, the doubling starts over
+    /// after 8 s without an event.
     fn continues(&self, now: Time) -> bool {
         now < self.due + self.interval
     }

@@ -1,4 +1,4 @@
-//! What the handle of a server asks of the output thread.
+//! The requests that a server's handles send to the output thread.
 
 use std::time::Duration;
 
@@ -9,9 +9,10 @@ use crate::threads::drain::Waits;
 use crate::threads::ending::Ending;
 use crate::threads::flush::FlushRequest;
 
-/// A request from the application to the output thread. Few of them wait, because a thread that
-/// flushes waits for the result, or for at least a second. At most one request of each other kind
-/// waits.
+/// A request from the application to the output thread.
+///
+/// Only a few requests can be queued. A thread that flushes blocks until it gets the result, or for
+/// at least a second, and at most one request of each other kind is queued at a time.
 #[derive(Debug)]
 pub(crate) enum Request {
     Flush(FlushRequest),
@@ -22,13 +23,15 @@ pub(crate) enum Request {
         placeholder: Sender<Envelope>,
         done: Sender<()>,
     },
-    /// Asks what a draining server waits for, and says how much time has passed since the last such
-    /// request.
+    /// Asks which peers a draining server waits for. The `Duration` is the time since the previous
+    /// request of this kind, and the output thread adds it to the measured waits.
     Watch(Duration, Sender<Waits>),
-    /// Lets a drain without a fixed deadline time out after this time.
+    /// Sets the deadline of a drain that was started without a timeout. The `Duration` counts from
+    /// when the output thread handles the request.
     LimitDrain(Duration),
     End(Ending),
-    /// The table of calls has work before the thread would look at it again, such as a timeout.
+    /// Makes the output thread attend to the table of calls earlier than it had planned, for
+    /// example because a new call times out sooner.
     TimeOutCalls,
     /// Ends both threads at once, as if the process was killed.
     #[cfg(feature = "testing")]
