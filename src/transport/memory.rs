@@ -111,7 +111,8 @@ impl Outlet for MemoryOutlet {
     /// Passes the frame to the network. The frame is first encoded and decoded again, so that tests
     /// also exercise the wire format.
     fn send(&mut self, frame: Frame) -> io::Result<()> {
-        // Over libzmq, an outdated sum would make the peer reject this payload for ever.
+        // Check that the payload's cached checksum matches its body. The libzmq transport sends the
+        // cached value, so an outdated one would make the peer reject this payload for ever.
         #[cfg(test)]
         assert_eq!(
             frame.payload.sums.of(&frame.payload.body, crc32fast::hash),

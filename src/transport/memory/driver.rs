@@ -15,8 +15,9 @@ use crate::wait;
 
 /// A shared handle to a simulated network.
 ///
-/// Every access to the network also delivers the frames and fires the timeouts that are due. A
-/// timer thread does the same while nobody accesses it, and exits when the last handle is dropped.
+/// Every access to the network also delivers the frames and fires the timeouts that are due.
+/// Between accesses, a timer thread delivers frames and fires timeouts. That thread exits when the
+/// last handle is dropped.
 #[derive(Clone)]
 pub(crate) struct Driver {
     network: Arc<Mutex<Network>>,
