@@ -29,7 +29,8 @@ pub(crate) trait Opener: Send + Sync {
     ) -> Result<Box<dyn Connection>, OpenError>;
 }
 
-/// A connection whose handshake succeeded. Once it is lost, the caller neither polls nor sends.
+/// An outgoing connection whose handshake succeeded. Once the connection is lost, the caller must
+/// not call `poll` or `send` again.
 pub(crate) trait Connection: Send {
     /// Does any pending work, such as writing buffered frames. Returns whether the connection is
     /// still open.
@@ -59,8 +60,9 @@ pub(crate) struct Candidate {
     pub(crate) address: SockAddr,
     /// `address` as a url, such as `tcp://10.0.0.1:4001`. It contains no host name.
     pub(crate) url: Endpoint,
-    /// Whether the peer's host name resolves to other addresses too. If so, another server at
-    /// `address` need not be a mistake, so the transport leaves without making it report a rejection.
+    /// Whether the peer's host name resolves to other addresses too. If so, finding a different
+    /// server at `address` need not be a configuration mistake. The transport then disconnects
+    /// quietly, so that the other server does not report a rejection.
     pub(crate) has_alternatives: bool,
 }
 

@@ -34,12 +34,12 @@ pub(super) enum Evidence {
     Listener,
     /// A server answers, but the keys do not match.
     KeyMismatch,
-    /// The peer was last found at this address, and its name still has it.
+    /// The peer was last found at this address, and its host name still resolves to the address.
     LastAddress,
 }
 
 impl Evidence {
-    /// Rates an address that did not accept the connection.
+    /// Returns the evidence for an address that did not accept the connection.
     pub(super) fn of_connect(address: &SockAddr, error: &io::Error) -> Self {
         let is_ipv6_loopback = address.as_socket().is_some_and(|it| it.ip() == Ipv6Addr::LOCALHOST);
         match error.kind() {
@@ -51,7 +51,8 @@ impl Evidence {
         }
     }
 
-    /// Rates an address that accepted the connection, and then failed the handshake.
+    /// Returns the evidence for an address that accepted the connection, and then failed the
+    /// handshake.
     pub(super) fn of_handshake(address: &SockAddr, cause: ConnectionFailure) -> Self {
         match cause {
             ConnectionFailure::OtherServer if is_local(address) => Self::LocalServer,
@@ -62,7 +63,8 @@ impl Evidence {
     }
 }
 
-/// Returns whether the address belongs to this machine. Only such an address can be bound.
+/// Returns whether the address belongs to this machine. The check binds a socket to the address,
+/// which succeeds only for a local one.
 fn is_local(address: &SockAddr) -> bool {
     let can_bind = |mut address: SocketAddr| {
         address.set_port(0);

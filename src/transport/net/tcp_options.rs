@@ -1,7 +1,8 @@
 //! The options of TCP sockets.
 //!
 //! Keepalive lets the kernel close a connection that the other side has abandoned during a network
-//! partition. A server only reads from an accepted connection, so it would never notice by itself.
+//! partition. A server never writes to an accepted connection after the handshake, so without
+//! keepalive it would not notice that the other side is gone.
 
 use std::io;
 use std::time::Duration;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use crate::trace::log;
 use crate::transport::Waker;
 
-/// The inlet must keep a clone, because closing a waker discards its pending wake-up.
+/// The inlet must keep a clone of the `Arc`, because dropping the last clone closes the
+/// `mio::Waker`, which discards a pending wake-up.
 impl Waker for Arc<mio::Waker> {
     fn wake(&self) {
         if let Err(error) = mio::Waker::wake(self) {

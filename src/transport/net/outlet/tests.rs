@@ -142,7 +142,8 @@ impl Bench {
         assert_eq!(event, Some(expected));
     }
 
-    /// Makes the first connection, while the name has only this address.
+    /// Makes the outlet's first connection. The lookup of the peer's host name returns only
+    /// `address`.
     fn find_peer_at(&mut self, address: SocketAddr) {
         self.connect();
         self.answer_lookup(&[address]);
@@ -150,7 +151,8 @@ impl Bench {
         self.expect_event(Made);
     }
 
-    /// Makes an attempt that the peer's last address refuses, while the name has both addresses.
+    /// Runs an attempt that is refused at `last`, the address of the last connection. The lookup
+    /// that follows returns both addresses.
     fn get_refused_at(&mut self, last: SocketAddr) {
         self.connect();
         self.expect_handshake(last).fail(Refused);
@@ -237,7 +239,8 @@ fn only_the_new_address_counts_once_the_name_has_moved() {
     }
 }
 
-/// Refused attempts reveal a crash, so they must not wait for the search.
+/// Refused attempts reveal a crash, so the outlet must report them without waiting for its search
+/// at the peer's other addresses.
 #[test]
 fn a_slow_search_finds_the_peer_while_failures_at_its_last_address_are_reported() {
     let mut bench = Bench::new();
@@ -325,7 +328,8 @@ fn no_attempt_outlives_a_change_of_the_keys() {
     assert_eq!(bench.outlet.poll(Time::START), None);
 }
 
-/// That server then reports a rejection, so the mistake is visible on both sides.
+/// The attempt connects to one of the wrong servers again, as if there were no other address. That
+/// server can then report a rejection, so the mistake is visible on both sides.
 #[test]
 fn a_wrong_server_is_not_skipped_if_all_addresses_lead_to_wrong_servers() {
     let mut bench = Bench::new();
