@@ -210,7 +210,7 @@ impl TlsInlet {
             }
             // A signal has interrupted the poll, which may mean that this server was suspended and
             // has just resumed. Poll again without blocking, so that the input thread next reads
-            // the bytes that arrived during the pause.
+            // the bytes that arrived during the suspension.
             timeout = Some(Duration::ZERO);
         }
         for event in &self.events {

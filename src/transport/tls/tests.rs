@@ -1,4 +1,5 @@
-//! Transports on real sockets, without links, so that no retransmission can hide a missing event.
+//! Tests the TLS transport on real sockets. The tests do not use the link protocol, because its
+//! retransmissions could hide a missing socket event.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -21,7 +22,7 @@ use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 /// The longest wait for an event.
 const BOUND: Duration = Duration::from_secs(60);
 
-/// The size of a frame's body. Only a few of them fit into a socket's buffer.
+/// The size of a frame's body. Only a few such frames fit into a socket's buffer.
 const BODY_BYTES: usize = 100_000;
 
 /// Returns keys with which a server accepts itself as its peer.
@@ -31,7 +32,8 @@ fn keyring() -> Arc<Keyring> {
     Arc::new(Keyring { secret, peers })
 }
 
-/// An outlet that is connected to an inlet. The test plays all threads, except that of the attempt.
+/// An outlet that is connected to an inlet. The test's thread does the work of the input and output
+/// threads of both servers. Only the connection attempt runs on a thread of its own.
 struct Pair {
     sender: Binding,
     outlet: Box<dyn Outlet>,
@@ -63,7 +65,8 @@ impl Pair {
         }
     }
 
-    /// Receives frames until the output thread is no longer woken. Returns their number.
+    /// Receives frames, and polls the outlet whenever the sender's output thread would be woken.
+    /// Returns the number of frames once no further wake-up comes.
     fn receive_all(&mut self) -> usize {
         let mut frames = 0;
         loop {
@@ -118,7 +121,8 @@ fn frames_are_received_although_their_connection_has_closed() {
     assert!(receiver.inlet.receive().unwrap().is_some());
 }
 
-/// One event announces both the bytes and the end.
+/// A single socket event announces both the client's bytes and the end of its connection, so the
+/// inlet must read to the end without waiting for a second event.
 #[test]
 fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
     let folder = tempfile::tempdir().unwrap();
@@ -136,7 +140,8 @@ fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
     assert_eq!(inlet.poll_rejection(), None);
 }
 
-/// The outlet never connects, like that of a peer that ended.
+/// The outlet never connects, as may be the case for a peer that has ended. So only the incoming
+/// connection can cause the lookup.
 #[test]
 fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let keys = keyring();

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use crate::transport::ACCEPT_TIMEOUT;
 
-/// Handshakes may use only a fraction of the input thread's time, but can save up their unused
-/// budget over this long, and spend it in one burst. If the fraction is a tenth, for example, a
-/// burst can take 50 ms of CPU time.
+/// The period over which handshakes can save up unused CPU time, to spend it in one burst.
+/// Handshakes may use only a fraction of the input thread's time. If that fraction is a tenth, for
+/// example, a burst can take 50 ms of CPU time.
 const BURST: Duration = Duration::from_millis(500);
 
 /// The most that one handshake step counts against the CPU time budget for handshakes. A step never
@@ -34,9 +34,9 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// Handshakes from the peers' addresses may use a quarter of the input thread's time, and
-    /// handshakes from elsewhere a tenth. Returns the wall-clock time over which `slice` of CPU
-    /// time must be spread to stay within that share.
+    /// Returns the wall-clock time over which `slice` of CPU time must be spread to stay within
+    /// this origin's share of the input thread's time. The share is a quarter for handshakes from
+    /// the peers' addresses, and a tenth for handshakes from elsewhere.
     fn cost(self, slice: Duration) -> Duration {
         match self {
             Self::PeerAddress => slice * 4,
@@ -64,8 +64,8 @@ pub(crate) struct TimeSlice<Id> {
 /// All unauthenticated connections of a server. The caller identifies each connection by a value of
 /// type `Id`.
 pub(super) struct PendingConnections<Id> {
-    /// Where each connection comes from, which determines the pool below that holds it, and its
-    /// queue in that pool. A pool has one queue per IP address.
+    /// Where each connection comes from. The source's `origin` selects the pool that holds the
+    /// connection, and its IP address selects the queue within that pool.
     sources: BTreeMap<Id, Source>,
     peer_addresses: Pool<Id>,
     elsewhere: Pool<Id>,

@@ -36,7 +36,7 @@ fn keyring(own: &SecretKey, peer: Pid, key: &SecretKey) -> Arc<Keyring> {
     Arc::new(Keyring { secret: own.clone(), peers: [(peer, vec![key.public_key()])].into() })
 }
 
-/// Presents the public key of the victim, but signs with another key.
+/// Returns credentials that present the public key of `victim`, but sign with another key.
 fn forged(victim: &SecretKey) -> Arc<CertifiedKey> {
     Arc::new(CertifiedKey::new(victim.certified().cert.clone(), new_key().certified().key.clone()))
 }
@@ -87,13 +87,15 @@ impl Bench {
         config::client(&self.client_keys(), SERVER).unwrap()
     }
 
-    /// Runs a handshake, except for the last flight of the client.
+    /// Opens the connection `id`, and runs its handshake up to the client's last messages, which
+    /// stay unsent in the returned client.
     fn begin(&mut self, id: usize, config: ClientConfig) -> ClientConnection {
         self.acceptor.handle_connected(id, None, self.now);
         self.greet(id, config)
     }
 
-    /// Works like [`begin`](Self::begin), on a connection that the acceptor knows.
+    /// Runs a handshake up to the client's last messages, like [`begin`](Self::begin), but on a
+    /// connection that was already passed to `handle_connected`.
     fn greet(&mut self, id: usize, config: ClientConfig) -> ClientConnection {
         let mut client =
             ClientConnection::new(Arc::new(config), Ipv4Addr::LOCALHOST.into()).unwrap();
@@ -280,7 +282,7 @@ fn a_connection_outlives_a_new_server_key_and_new_traffic_keys() {
     let mut client = bench.connect(0);
     bench.acceptor.handle_keys(keyring(&new_key(), CLIENT, &bench.client_key), bench.now);
     for _ in 0..100 {
-        // rustls does this by itself after 2^24 records.
+        // In production, rustls refreshes the traffic keys by itself after 2^24 records.
         client.refresh_traffic_keys().unwrap();
         assert!(bench.send(0, &frame(&mut client, 1)).is_empty());
     }

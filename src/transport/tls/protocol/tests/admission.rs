@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::*;
 use crate::transport::tls::protocol::acceptor::{LOOKUP_INTERVAL, START_GRACE};
 
-/// The connection of the peer. Those of a flood get higher ids.
+/// The id of the peer's connection. The connections of a flood get higher ids.
 const PEER: usize = 0;
 
 /// The time that one step of a handshake takes.
@@ -16,10 +16,10 @@ const FLOOD_GAP: Duration = Duration::from_micros(250);
 
 const PEER_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
 
-/// Returns the address from which a connection of a flood comes.
+/// A function that maps the id of a flood's connection to its source address.
 type AddressOf = fn(usize) -> IpAddr;
 
-/// Returns another address for each number.
+/// Returns a source address that belongs to no peer. Each `number` gives a different address.
 fn stranger(number: usize) -> IpAddr {
     Ipv4Addr::from_bits(number as u32).into()
 }
@@ -32,7 +32,8 @@ impl Bench {
         self.perform_actions();
     }
 
-    /// Takes the next time slice of a handshake, if there is one, and returns its connection.
+    /// Simulates the next handshake step as taking `length`, and returns the id of its connection.
+    /// Returns `None` if the acceptor grants no time slice.
     fn take_slice(&mut self, length: Duration) -> Option<usize> {
         let slice = self.acceptor.poll_handshake(self.now)?;
         let id = slice.id;
@@ -40,8 +41,8 @@ impl Bench {
         Some(id)
     }
 
-    /// Opens connections with these ids, and takes the time slices meanwhile. Returns the ids that
-    /// were served.
+    /// Opens a connection for each of `ids`, `FLOOD_GAP` apart, and tries one handshake step after
+    /// each. Returns the ids of the connections that got a time slice.
     fn flood(&mut self, ids: Range<usize>, address: AddressOf) -> Vec<usize> {
         let mut served = Vec::new();
         for id in ids {
@@ -54,8 +55,9 @@ impl Bench {
         served
     }
 
-    /// Connects the peer at a round trip of 200 ms, during a flood. Returns whether it is served at
-    /// once, and still holds its slot after the round trip.
+    /// Opens the peer's connection during a flood, and continues the flood for a round trip of 200
+    /// ms. Returns whether the peer gets the next time slice, and is not evicted during the round
+    /// trip.
     fn admits_peer_during_flood(&mut self, address: AddressOf) -> bool {
         self.flood(100..2_000, address);
         self.arrive(PEER, PEER_ADDRESS);
@@ -173,7 +175,8 @@ fn a_server_that_starts_without_peers_waits_for_their_keys() {
     bench.send(PEER, &frame(&mut client, 1));
     assert_eq!(bench.frames(), 1);
 
-    // A server that stays alone tells the others that it does not list them.
+    // If no peer is added within `START_GRACE`, the server runs the handshakes anyway, so that the
+    // clients learn that it does not list their keys.
     start_alone(&mut bench);
     bench.now += START_GRACE;
     assert_eq!(bench.acceptor.poll_timeout(), Some(bench.now));
