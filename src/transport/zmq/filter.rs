@@ -1,7 +1,8 @@
 //! Keeps connections from public addresses out, because without TLS anyone could act as a peer.
 //!
-//! The filter judges the source of each connection. It therefore also covers addresses that the
-//! machine gets later, and those that a cloud forwards to it.
+//! The filter checks the source address of each connection, not the address on which the server
+//! listens. So it also protects a machine that gets a public address later, or to which a cloud
+//! provider forwards traffic from a public address.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -27,8 +28,9 @@ const IPV4: [(Ipv4Addr, u32); 13] = [
     (Ipv4Addr::new(240, 0, 0, 0), 4),     // reserved, and used for pods in Kubernetes
 ];
 
-/// The IPv6 networks that the internet does not route. `64:ff9b::/96` is missing on purpose: a
-/// translator puts the whole IPv4 internet there.
+/// The IPv6 networks that the internet does not route, with the lengths of their prefixes.
+/// `64:ff9b::/96` is missing on purpose, because a NAT64 gateway maps all public IPv4 addresses
+/// into that network.
 const IPV6: [(Ipv6Addr, u32); 6] = [
     (Ipv6Addr::LOCALHOST, 128),
     (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0), 32), // documentation
@@ -41,8 +43,9 @@ const IPV6: [(Ipv6Addr, u32); 6] = [
 /// Makes `socket` close each connection from a public address, before any handshake. Call this
 /// before binding the socket to `local`.
 pub(super) fn refuse_public_addresses(socket: &mut ZmqSocket, local: SocketAddr) -> io::Result<()> {
-    // libzmq compares only addresses of the same family. It sees IPv4 addresses on a machine without
-    // IPv6, and otherwise only IPv6 addresses.
+    // libzmq matches a source address only against networks of the same address family. On a
+    // machine without IPv6, all source addresses are IPv4. Otherwise they are all IPv6, because
+    // IPv4 clients appear with IPv4-mapped addresses.
     socket.options().set_ipv6(local.is_ipv6())?;
     if local.is_ipv6() {
         for (network, prefix) in ipv6_networks() {
@@ -65,8 +68,9 @@ fn ipv6_networks() -> impl Iterator<Item = (Ipv6Addr, u32)> {
 
 /// Returns whether the filter is the reason why libzmq has failed to accept a connection.
 ///
-/// libzmq reports a filtered connection like any failure of `accept`, with the `errno` of some
-/// earlier call. So this rules out the errors with which accepting really fails.
+/// libzmq reports a filtered connection like any failure of `accept`, with an `errno` that is left
+/// over from some earlier call. So this function blames the filter unless `errno` is one of the
+/// errors with which `accept` really fails.
 pub(super) fn has_refused(errno: i32) -> bool {
     let lacks_resources = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
     let client_has_gone = [Errno::CONNABORTED, Errno::PROTO, Errno::INVAL];

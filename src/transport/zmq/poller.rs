@@ -1,7 +1,8 @@
 //! Waits for the descriptors of libzmq's sockets.
 //!
-//! libzmq has `zmq_poll` for this, but the bundled build times that call by the time of day. If the
-//! clock is set back by an hour, the wait lasts an hour longer. `clippy.toml` therefore forbids it.
+//! libzmq has `zmq_poll` for this purpose, but the bundled build measures its timeout with the wall
+//! clock. If the clock is set back by an hour, the wait lasts an hour longer. `clippy.toml`
+//! therefore forbids `zmq_poll`.
 
 use std::io;
 use std::os::fd::RawFd;
@@ -10,7 +11,8 @@ use std::time::{Duration, Instant};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
-/// The most descriptors that one poller watches. Further events would wait for the next call.
+/// The maximum number of events that one wait returns, which is enough for all descriptors that a
+/// poller watches. Any further events would be returned by the next wait.
 const EVENTS_AT_ONCE: usize = 4;
 
 /// Waits until descriptors become readable. It is edge-triggered, like the descriptors of libzmq.

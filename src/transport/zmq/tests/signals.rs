@@ -1,4 +1,5 @@
-//! Signals interrupt the calls of libzmq, and the transport raises none itself.
+//! Tests that the transport works while signals interrupt libzmq's calls, and that the transport
+//! does not raise `SIGPIPE`.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -15,7 +16,8 @@ fn an_interrupted_socket_binds_connects_and_releases_its_address() {
         let address = harness::free_address();
         let url = format!("tcp://{address}");
         for _ in 0..50 {
-            // Keep the context, because its end would release the address too.
+            // Keep the context alive, so that only the inlet's `Drop` can release the address.
+            // Terminating the context would release it too.
             let context = Arc::new(zmq::Context::new());
             let inlet =
                 ZmqInlet::bind(Arc::clone(&context), PEER, &Endpoint::parse(&url), 1_000).unwrap();
@@ -36,8 +38,9 @@ fn an_interrupted_connection_does_not_look_lost() {
     });
 }
 
-/// While libzmq sends, it polls at most once per millisecond. So only the delay lets an
-/// interruption fall between a header and its body.
+/// A signal can interrupt a send only while libzmq calls `poll`, which it does at most once per
+/// millisecond. The test therefore also delays `poll`, so that an interruption can fall between a
+/// frame's header and its body.
 #[test]
 fn interrupted_frames_arrive_whole_and_wake_the_inlet() {
     with_system_faults(&["poll:delay:30", "poll:EINTR:30"], || {
@@ -56,7 +59,8 @@ fn a_handshake_times_out_although_every_wait_is_interrupted() {
     with_system_faults(&["poll:EINTR:90", "recv:EINTR:100"], || {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = silent.local_addr().unwrap();
-        // With alternatives, a plain socket first reads which server listens there.
+        // With `has_alternatives`, the opener first uses the plain socket to find out which server
+        // listens at the address. That read must time out too.
         for has_alternatives in [false, true] {
             let url = format!("tcp://{address}");
             let candidate =

@@ -44,8 +44,10 @@ impl Bench {
         assert!(self.inlet.receive().unwrap().is_none());
     }
 
-    /// Checks that a turn closes none of these connections. libzmq accepts one more connection only
-    /// after it has begun any sweep, so that one shows that the turn has had its effect.
+    /// Checks that a turn closes none of `connections`. libzmq closes connections in the
+    /// background, so the check first opens one more connection, and adds it to `connections`. If
+    /// the turn has started a sweep, libzmq accepts the new connection only after it has begun that
+    /// sweep.
     #[track_caller]
     fn assert_kept(&mut self, connections: &mut Vec<UnixStream>, now: Time) {
         self.turn(now);
@@ -93,7 +95,8 @@ fn connections_that_have_ended_do_not_count() {
 fn a_sweep_works_although_no_descriptor_is_free() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-    // The limit applies to the whole process, so this test needs its own.
+    // The limit on open files applies to the whole process, so this test runs in a process of its
+    // own.
     harness::with_system_faults(&[], || {
         let mut bench = Bench::new();
         let connections = bench.open(SPARE_CONNECTIONS + 1);
