@@ -39,8 +39,9 @@ use crate::message::Envelope;
 ///
 /// By default, a peer that is away blocks an outbox for at most the
 /// [linger time](crate::OnOutage::Linger). Messages that exceed its window are then returned to the
-/// sender. If you read them [too slowly](crate::Event#unread-events), the outbox also waits for
-/// you. [`Builder::on_outage`](crate::Builder::on_outage) can change both.
+/// sender. If you read the returned messages [too slowly](crate::Event#unread-events), the outbox
+/// also blocks until you catch up. [`Builder::on_outage`](crate::Builder::on_outage) can change
+/// both waits.
 ///
 /// An outbox is bounded in messages, not in bytes, so a slow peer can fill the memory with large
 /// messages: see [`Builder::outbox_capacity`](crate::Builder::outbox_capacity).
@@ -69,7 +70,8 @@ use crate::message::Envelope;
 ///
 /// A peer seems stuck if it is up, but has acknowledged nothing for 10 s while an outbox, `flush`
 /// or `finish` waits for it. It may just be slow or draining, or it may be in such a deadlock. The
-/// server warns of it only once, and not after your own drain, `shutdown` or drop.
+/// server warns about a stuck peer only once, and not after you have drained, shut down or dropped
+/// the server.
 ///
 /// # One thread for everything
 ///
@@ -105,8 +107,8 @@ pub struct Mailbox {
     /// [`Job`](crate::Job).
     ///
     /// If you drop the inbox, the server notices only at its next attempt to deliver an envelope.
-    /// The server then tells its peers. If a window of messages is unread, that attempt can take
-    /// somewhat longer than your recent pauses between two reads.
+    /// The server then tells its peers. If the inbox holds a whole window of unread messages, the
+    /// server delays that attempt, for somewhat longer than your recent pauses between two reads.
     ///
     /// A drop can also go unnoticed. Suppose that large unread messages fill the inbox to twice the
     /// [window](crate::Builder::window) size. The server pauses delivery to bound its memory. If

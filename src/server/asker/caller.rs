@@ -22,9 +22,9 @@ impl Asker {
     /// Returns a [`Caller`], which starts calls without waiting for them, and the channel of their
     /// [`Results`]. Each result comes with the key of its call, which can have any type.
     ///
-    /// This function asks all replicas at once, and returns as soon as a majority has answered, or
-    /// no longer can. It waits for replicas that are down, unless you pass an asker that
-    /// [fails fast](Self::fail_fast):
+    /// In the following example, `ask_quorum` asks all replicas at once, and returns as soon as a
+    /// majority has answered, or no longer can. It waits for replicas that are down, unless you
+    /// pass an asker that [fails fast](Self::fail_fast):
     ///
     /// ```
     /// use std::thread;
@@ -54,7 +54,8 @@ impl Asker {
     #[doc(alias = "quorum", alias = "pipeline")]
     pub fn calls<K: Send + 'static>(&self) -> (Caller<K>, Results<K>) {
         let set = self.questions.lock().open_set();
-        // The application bounds this channel, because each call that it starts has one result.
+        // The channel needs no bound of its own, because it gets only one result for each call that
+        // the application starts.
         let (results, receiver) = unbounded();
         let interest = Arc::new(Interest { set, questions: Arc::clone(&self.questions) });
         let set =
@@ -69,12 +70,14 @@ impl Asker {
 /// Like an asker, a caller counts as an outbox, and so does each of its calls until it ends.
 pub struct Caller<K>(Arc<Set<K>>);
 
-/// What a caller shares with its clones and its open calls. The channel ends with the last of them.
+/// The state that a `Caller` shares with its clones and its open calls. The `results` channel
+/// disconnects once all those callers are dropped and all those calls have ended.
 struct Set<K> {
     id: SetId,
     asker: Asker,
     results: Sender<KeyedResult<K>>,
-    /// Keeps the calls from being abandoned.
+    /// Set by `Results::detach`. Holding the `Interest` here keeps the calls from being abandoned
+    /// when the `Results` are dropped.
     detached: OnceLock<Arc<Interest>>,
 }
 
@@ -86,8 +89,9 @@ impl<K: Send + 'static> Caller<K> {
     /// has space for their answers. Large answers to calls that have just timed out, or to this
     /// server's previous process, can still take some of that space.
     ///
-    /// Further questions wait, and their timeouts run meanwhile. They leave for a peer in the order
-    /// of their calls, also across callers. Only [`ask`](Asker::ask) overtakes them.
+    /// Further questions wait, and their timeouts run meanwhile. The questions for one peer are
+    /// sent in the order in which their calls were started, even by different callers. Only
+    /// [`ask`](Asker::ask) overtakes them.
     ///
     /// A call keeps its message until it ends, and its answer until you take the result. To limit
     /// that memory, start the next call when you take a result.
@@ -97,7 +101,8 @@ impl<K: Send + 'static> Caller<K> {
     pub fn start(&self, key: K, peers: &[Pid], msg: impl Into<Bytes>, timeout: Duration) {
         let set = Arc::clone(&self.0);
         let on_result = move |result| {
-            // This fails only if the calls are detached, or are being abandoned.
+            // Sending fails only if the `Results` are gone, because the calls are detached or are
+            // being abandoned. Nobody wants the result then.
             let _ = set.results.send((key, with_diagnosis(result, &set.asker.monitor)));
         };
         let Asker { questions, on_absence, .. } = &self.0.asker;
@@ -139,11 +144,11 @@ impl<K> fmt::Debug for Caller<K> {
 /// This dereferences to a [`Receiver`], so it has the same methods, and fits into `select!`. The
 /// channel ends once the caller and its clones are dropped, and all their calls have ended.
 ///
-/// Dropping this value and its clones abandons the calls, unless you [`detach`](Self::detach) them. A
-/// question that has not left its outbox is then never sent, and `start` does nothing. Any other may
-/// still run, and counts as in flight until it is answered or times out. The key of a call that ends
-/// at that very moment is dropped on a thread of the server, so its destructor must neither block
-/// nor panic.
+/// Dropping this value and its clones abandons the calls, unless you [`detach`](Self::detach) them.
+/// A question that has not left its outbox is then never sent, and `start` does nothing. A question
+/// that has already left may still run, and counts as in flight until it is answered or times out.
+/// The key of a call that ends at that very moment is dropped on a thread of the server, so its
+/// destructor must neither block nor panic.
 #[must_use = "dropping the results abandons the calls"]
 pub struct Results<K> {
     /// This field comes first, so that the calls are abandoned before their channel is gone.
@@ -153,12 +158,13 @@ pub struct Results<K> {
 }
 
 impl<K: Copy> Results<K> {
-    /// Drops this value, but lets the caller's calls go on until they end or time out, also those
-    /// that it starts later.
+    /// Drops this value without abandoning the caller's calls. They go on until they end or time
+    /// out, and so do the calls that the caller starts later.
     ///
-    /// Nothing limits the number of such calls, and each keeps its message. Beside a dead replica,
-    /// 1,000 calls per second of 1 KiB with a timeout of 30 s hold over 30 MB, and the replica gets
-    /// that backlog when it returns. To avoid both, [fail fast](Asker::fail_fast).
+    /// Nothing limits the number of such calls, and each keeps its message. Suppose that you start
+    /// 1,000 calls per second to a dead replica, each with 1 KiB and a timeout of 30 s. They hold
+    /// over 30 MB, and the replica gets that whole backlog when it returns. To avoid both,
+    /// [fail fast](Asker::fail_fast).
     ///
     /// The end of the server still ends the calls: neither [`shutdown`](crate::Server::shutdown) nor
     /// [`finish`](crate::Server::finish) waits for them, so a slow replica can miss the last ones.
@@ -172,8 +178,9 @@ impl<K: Copy> Results<K> {
     }
 }
 
-/// Abandons a set of calls when it is dropped. A `Sender` could learn that its `Receiver` is gone
-/// only by sending a result, and by then the waiting questions might have left.
+/// A guard that abandons a `Caller`'s calls when it is dropped, normally with the last clone of the
+/// `Results`. The results channel cannot do this job: its `Sender` notices a dropped `Receiver`
+/// only when it sends a result, and by then the waiting questions might have been sent.
 struct Interest {
     set: SetId,
     questions: Arc<Questions>,

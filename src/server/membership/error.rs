@@ -5,8 +5,9 @@ use thiserror::Error;
 use crate::id::{Pid, list};
 use crate::server::StartError;
 
-/// How to make a change after which the old and the new processes cannot talk. A rolling restart
-/// would lose messages, and so would a stop of all servers while any are still on their way.
+/// The advice in error messages about a change that keeps old and new processes from talking to
+/// each other. A rolling restart would lose messages. So would stopping all servers while messages
+/// are still in flight.
 const RESTART_ALL: &str =
     "stop the traffic and wait until it has arrived, stop all servers, and only then start them";
 
@@ -27,8 +28,9 @@ pub enum ReconfigureError {
         /// The servers in the configuration.
         listed: Vec<Pid>,
     },
-    /// With this configuration, the server would have to listen on another address. Stop the old
-    /// process first, or two run with the same pid, and both get messages.
+    /// With this configuration, the server would have to listen on another address. To move the
+    /// server, stop its old process first. Otherwise two processes run with the same pid, and both
+    /// get messages.
     #[error(
         "server {pid} listens on {current}, and the configuration says {listed}: to move a server, \
          stop it first, and only then start it at the new address"

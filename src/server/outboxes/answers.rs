@@ -39,10 +39,11 @@ pub(crate) enum Response {
 /// can be limited.
 #[derive(Debug, Default)]
 struct Queued {
-    /// The size of each answer in bytes, and whether it has taken spare space. Oldest first.
+    /// For each answer, oldest first: its size in bytes, and whether it is one of the
+    /// `SPARE_REFUSALS` that a full outbox accepts.
     entries: VecDeque<(usize, bool)>,
     bytes: usize,
-    /// How many refusals have taken spare space, because the outbox was full.
+    /// How many of the `entries` are refusals that were accepted although the outbox was full.
     spares: usize,
 }
 
@@ -52,7 +53,7 @@ impl AnswerOutbox {
     }
 
     /// Queues the answer, unless the outbox already holds both `min_answers` answers and
-    /// `MIN_BYTES` bytes.
+    /// `MIN_BYTES` bytes. Such a full outbox still accepts up to `SPARE_REFUSALS` refusals.
     pub(crate) fn try_send(
         &self,
         mut answer: Envelope,
@@ -66,7 +67,8 @@ impl AnswerOutbox {
             return Err(TrySendError::Full(answer));
         }
         if has_many {
-            // Only its length admits this answer, so it must not keep more memory alive than that.
+            // Beyond `min_answers`, only the byte limit bounds the memory, and it counts the
+            // answer's own length. So copy a small answer, which may be a slice of a large batch.
             answer.msg = detach(&answer.msg);
         }
         let size = size_of::<Envelope>() + answer.msg.len();
