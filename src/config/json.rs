@@ -9,11 +9,12 @@ use serde_json::value::RawValue;
 
 use super::error::{ConfigError, Place};
 
-/// The size of the largest file. The limit also ends the read of a device such as `/dev/zero`.
+/// The maximum size of a configuration file. The limit also ends the read of an endless device such
+/// as `/dev/zero`.
 const MAX_FILE_BYTES: usize = 64 << 20;
 
-/// Common mistakes in JSON: how each can begin, and the advice for it. The parser would only say
-/// what it expected instead.
+/// Common mistakes in JSON. Each entry has the prefixes that identify the mistake, and the advice
+/// for the user. The parser's own error would only name the token that it expected.
 const MISTAKES: [(&[&str], &str); 4] = [
     (&["//", "/*", "#"], "JSON has no comments; remove this one"),
     (&["NaN", "Infinity"], "JSON has no NaN or Infinity; write a number, a string or `null`"),
@@ -40,7 +41,7 @@ pub(super) fn read(path: &Path, place: &Place) -> Result<String, ConfigError> {
     })
 }
 
-/// Returns the JSON value that is the whole text.
+/// Checks that the whole text is one valid JSON value, and returns that value in raw form.
 pub(super) fn parse<'a>(text: &'a str, place: &Place) -> Result<&'a RawValue, ConfigError> {
     let text = text.trim_prefix('\u{feff}');
     if text.trim().is_empty() {
