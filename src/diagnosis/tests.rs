@@ -12,7 +12,8 @@ const UNIX: &str = "ipc:///run/db-2";
 const HEARD: &[Condition] = &[Condition::OneWay, Condition::Restarted, Condition::NewlyUp];
 const SILENT: &[Condition] = &[Condition::NeverAnswered, Condition::Down];
 
-/// Checks how the diagnosis ends in each of the conditions, after this attempt to connect.
+/// Records `attempt` as the result of connecting to `url`, and asserts that the text of the
+/// diagnosis ends with `end` in each of the `conditions`.
 #[track_caller]
 fn check(url: &str, conditions: &[Condition], attempt: Result<(), ConnectionFailure>, end: &str) {
     let mut clues = Clues::new();
@@ -71,7 +72,7 @@ fn a_timeout_at_a_unix_socket_suggests_neither_a_machine_nor_a_firewall() {
     check(UNIX, HEARD, Err(Unanswered), "time out, so another program may listen there");
 }
 
-/// Returns the failure for an error of the operating system, and the words that state it.
+/// Returns the `ConnectionFailure` for `errno`, and the text with which a diagnosis describes it.
 fn os_failure(errno: Errno) -> (ConnectionFailure, String) {
     let failure = Unreachable { errno: Some(errno.raw_os_error()) };
     (failure, format!("connecting fails with: {errno}"))
