@@ -35,7 +35,8 @@ impl KeyPair {
         Self::from_pem(Zeroizing::new(lines.join("\n")).as_bytes()).map_err(io::Error::other)
     }
 
-    /// Parses a key. It drops the errors of the parsers, which may quote the secret text.
+    /// Parses a secret key in PKCS#8 PEM. The errors of the underlying parsers are discarded,
+    /// because they may quote the secret text.
     pub(super) fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         let pem = trim_lines(pem);
         if pem.trim_ascii().is_empty() {
@@ -64,9 +65,9 @@ impl KeyPair {
     }
 }
 
-/// Removes the white space around each line, and a byte order mark before it. The parser does not
-/// recognize `-----BEGIN` after a mark, or before a tab. Any line can have a mark if files were
-/// concatenated.
+/// Removes a leading byte order mark and the surrounding white space from each line. The PEM parser
+/// does not recognize a `-----BEGIN` line that starts with a byte order mark or ends with a tab.
+/// Any line can start with such a mark if files were concatenated.
 fn trim_lines(pem: &[u8]) -> Zeroizing<Vec<u8>> {
     let lines = pem.split(|&byte| byte == b'\n');
     let lines: Vec<&[u8]> =
