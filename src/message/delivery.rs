@@ -19,7 +19,8 @@ impl Role {
     pub(crate) const QUESTION: Self = Self(1 << 6);
     /// Marks an answer. It goes to the [`Asker`](crate::Asker) that asked, not into the inbox.
     pub(crate) const ANSWER: Self = Self(1 << 7);
-    /// A received message whose sender has used `or_return` or `for_incarnation`. This is never sent.
+    /// Marks a received message whose sender has used `or_return` or `for_incarnation`, so that it
+    /// does not count as ordinary. Only the receiver sets this bit, and it never goes on the wire.
     pub(crate) const EXPENDABLE: Self = Self(1);
 
     const TO_SEND: u8 = Self::QUESTION.0 | Self::ANSWER.0;
