@@ -26,7 +26,8 @@ pub(crate) enum Host {
         address: Ipv6Addr,
         zone: Option<String>,
     },
-    /// All addresses of this machine, although the configuration names none of them.
+    /// All addresses of this machine. A server listens there if its url has a host name other than
+    /// `localhost`, and `listen` is not set.
     All,
 }
 
@@ -39,13 +40,15 @@ impl Endpoint {
         }
     }
 
-    /// Returns whether this stands for all addresses only because `listen` is not set. Without
-    /// keys, a server then refuses connections from public addresses.
+    /// Returns whether this endpoint is `Host::All`: the server listens on all addresses by
+    /// default, and not because `listen` says so. Without keys, such a server refuses connections
+    /// from public addresses.
     pub(crate) fn is_implicit(&self) -> bool {
         matches!(self, Self::Tcp { host: Host::All, .. })
     }
 
-    /// Returns where a server with this endpoint listens, as the field `listen` would name it.
+    /// Returns this endpoint with `Host::All` replaced by `[::]`, which is how the field `listen`
+    /// names all addresses. Two endpoints can then be compared by where the server listens.
     pub(crate) fn to_explicit(&self) -> Self {
         match *self {
             Self::Tcp { host: Host::All, port } => {

@@ -55,21 +55,22 @@ pub enum NoAnswer {
     TimedOut {
         /// The pid that was asked.
         pid: Pid,
-        /// Why the peer gets no questions, or `None` if it does.
+        /// Why the peer cannot receive questions, or `None` if it can.
         diagnosis: Option<Diagnosis>,
         /// See [`NoAnswer::may_have_run`].
         may_have_run: bool,
     },
-    /// The peer is down, does not hear this server, has left, was restarted, or was removed from the
-    /// configuration. Or it is away, drains or has declined, and the call does not wait for it,
-    /// because it [fails fast](crate::Asker::fail_fast) or this server [drains](crate::Server::drain).
+    /// The peer is down, does not hear this server, has left, was restarted, or was removed from
+    /// the configuration. The error also occurs if the peer is away, drains or has declined the
+    /// question, and the call does not wait for the peer. That happens if the asker
+    /// [fails fast](crate::Asker::fail_fast), or if this server [drains](crate::Server::drain).
     #[error("peer {pid} is unavailable{}", because(.diagnosis.as_ref()))]
     #[non_exhaustive]
     PeerGone {
         /// The pid that was asked.
         pid: Pid,
-        /// Why the peer gets no questions. This is `None` if it was removed from the configuration,
-        /// or has restarted and is up again.
+        /// Why the peer cannot receive questions. This is `None` if it was removed from the
+        /// configuration, or has restarted and is up again.
         diagnosis: Option<Diagnosis>,
         /// See [`NoAnswer::may_have_run`].
         may_have_run: bool,
@@ -101,7 +102,8 @@ pub enum NoAnswer {
 }
 
 impl NoAnswer {
-    /// Returns the error for a call none of whose `peers` is a peer of the server `own`.
+    /// Returns the error for a call that has nobody to ask, because `peers` contains no peer of
+    /// this server. `own` is this server's pid.
     pub(crate) fn none_listed(own: Pid, peers: &[Pid]) -> Self {
         match *peers {
             [pid] if pid == own => Self::AskedSelf { pid },
@@ -153,7 +155,8 @@ impl NoAnswer {
     }
 }
 
-/// Blames the peer for a missing answer only if it may have received the question.
+/// Returns the message of `NoAnswer::TimedOut`. The message blames the peer for the missing answer
+/// only if the peer may have received the question.
 fn describe_timeout(pid: Pid, diagnosis: Option<&Diagnosis>, may_have_run: bool) -> String {
     match diagnosis {
         _ if may_have_run => {

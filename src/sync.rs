@@ -4,8 +4,8 @@ use std::sync::{self, MutexGuard, PoisonError};
 
 /// Works like the standard mutex, but stays usable after a thread has panicked with the lock.
 ///
-/// That panic is reported where its thread is joined. Until then, the other threads must still be
-/// able to end the server in order.
+/// Ignoring the poison hides no panic, because the panic is reported when its thread is joined.
+/// Until then, the other threads must still be able to end the server in order.
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T>(sync::Mutex<T>);
 

@@ -12,8 +12,9 @@ pub fn escaped(value: impl Display) -> impl Display {
     fmt::from_fn(move |output| write!(Escaper { output, escape }, "{value}"))
 }
 
-/// Works like [`escaped`], but for compact JSON, with escapes such as `\u2028`. Its meaning stays the
-/// same, because these characters can occur only within its strings. Four digits suffice for each.
+/// Works like [`escaped`], but for compact JSON, with escapes such as `\u2028`. The JSON keeps its
+/// meaning, because the escaped characters can occur only within its strings. All of them are below
+/// U+10000, so four hexadecimal digits suffice.
 pub fn escaped_json(value: impl Display) -> impl Display {
     let escape: Escape = |character, output| write!(output, "\\u{:04x}", u32::from(character));
     fmt::from_fn(move |output| write!(Escaper { output, escape }, "{value}"))
@@ -21,7 +22,8 @@ pub fn escaped_json(value: impl Display) -> impl Display {
 
 type Escape = fn(char, &mut Formatter<'_>) -> fmt::Result;
 
-/// Escapes while it writes, so that a large message is not copied.
+/// A writer that escapes text as it passes through to `output`, so that a large message need not be
+/// copied first.
 struct Escaper<'a, 'b> {
     output: &'a mut Formatter<'b>,
     escape: Escape,
@@ -50,8 +52,9 @@ fn needs_escape(character: char) -> bool {
     character.is_control() || is_separator || is_bidi_control
 }
 
-/// Shortens a text to at most `max_bytes`, by replacing its middle with `…`. An error that quotes a
-/// long input often names its cause only at the end, as in "expected u32".
+/// Shortens a text to at most `max_bytes`, by replacing its middle with `…`. The end is kept
+/// because an error that quotes a long input often names its cause only there, as in "expected
+/// u32".
 pub fn shortened(text: impl Display, max_bytes: usize) -> String {
     let text = text.to_string();
     if text.len() <= max_bytes {

@@ -26,7 +26,7 @@ impl Time {
         self.0
     }
 
-    /// Returns how much time has passed since `earlier`, or zero if that is in fact later.
+    /// Returns the time from `earlier` to `self`, or zero if `earlier` is the later of the two.
     pub(crate) const fn duration_since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
