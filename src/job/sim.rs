@@ -1,9 +1,9 @@
 //! Simulates jobs in virtual time.
 //!
-//! Each process runs the real [`Relay`](super::relay::Relay) with real channels, between a random
-//! [`closure`] and a [`network`] that behaves as `Server` promises. Every step checks the promises
-//! of `Job` and the bound of the credits against what really happened, and every job has to end.
-//! The [`scenario`] decides what else is expected.
+//! Each simulated process runs the real [`Relay`](super::relay::Relay) with real channels. The
+//! application is a random [`closure`], and the servers are replaced by a [`network`] that gives
+//! the guarantees of `Server`. Every step checks the promises of `Job`, and that no source exceeds
+//! its credit. Every job has to end, and the [`scenario`] says which outcome is expected.
 //!
 //! Each run depends only on its seed: see [`harness::seeds`].
 
@@ -42,7 +42,8 @@ fn no_inbox_grows_while_one_server_of_a_cycle_keeps_reading() {
     run_seeds(seed_count(500) / 50, |seed| {
         simulate(seed, Scenario::draw_slow_boss, |world| {
             let bytes = world.largest_backlog;
-            // Until the boss reads its first result it can look stuck, so a window may double once.
+            // Until the boss has read its first result, deadlock detection can take it for stuck. A
+            // window may therefore double once.
             assert!((WINDOW / 2..WINDOW * 3).contains(&bytes), "an inbox has held {bytes} bytes");
         });
     });

@@ -13,14 +13,14 @@ use crate::message::{Envelope, Recipient};
 use crate::server::Mailbox;
 use crate::time::Time;
 
-/// All messages are slices of this, so their size costs nothing.
+/// The buffer of which every message is a slice, so that large messages need no allocation.
 static CONTENT: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; LARGEST_MESSAGE]);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Message {
     pub(super) from: Pid,
     pub(super) process: Incarnation,
-    /// Counts the messages of that process.
+    /// The index of this message among all messages of the sending process.
     pub(super) number: usize,
     pub(super) to: Recipient,
     pub(super) size: usize,
@@ -46,10 +46,10 @@ impl Message {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum State {
     Running,
-    /// It has dropped its channels, and returns an error at this time.
+    /// The closure has dropped its outbox and is cleaning up. It returns an error at this time.
     Failing(Time),
     Failed,
-    /// It has failed with a `RecvError`.
+    /// The closure has failed with a `RecvError`.
     OutOfMessages,
     Succeeded,
     Crashed,
@@ -60,25 +60,25 @@ pub(super) struct Closure<'a> {
     fault: Option<Fault>,
     pub(super) state: State,
     steps: u32,
-    /// All messages that it means to send.
+    /// All messages that the closure plans to send.
     pub(super) messages: Vec<Message>,
-    /// How many of them it has put into the outbox.
+    /// How many of `messages` the closure has put into the outbox.
     submitted: usize,
-    /// How many messages it gets if all goes well.
+    /// How many messages the closure receives in a run without faults.
     expected: usize,
     pub(super) read: Vec<Message>,
-    /// When it has last read a message.
+    /// When the closure last read a message.
     pub(super) read_at: Option<Time>,
 
     outbox: Option<Sender<Envelope>>,
-    /// Whether it was an error that dropped the outbox.
+    /// Whether the closure still held its outbox when it failed.
     pub(super) has_failed_with_outbox: bool,
     inbox: Receiver<Envelope>,
     /// A copy of the messages in the inbox, for the checks.
     pub(super) readable: VecDeque<Message>,
     /// Whether the relay has dropped the sender of the inbox.
     pub(super) has_inbox_ended: bool,
-    /// The most messages that it could have read without waiting.
+    /// The most messages that `inbox` has ever held at once.
     pub(super) fullest_inbox: usize,
 }
 
@@ -124,10 +124,11 @@ impl<'a> Closure<'a> {
     }
 
     /// Updates `readable` after a turn of the relay. A channel does not show its contents, so this
-    /// takes all messages out, and puts them back through `sender`, unless the inbox was closed.
+    /// method takes all messages out of the inbox, and puts them back through `sender`. If the
+    /// inbox is closed, `sender` is `None`, and `readable` stays as it is.
     pub(super) fn inspect_inbox(&mut self, sender: Option<Sender<Envelope>>) {
-        // A real closure also reads during the turn. If the relay took a message out, the closure
-        // could get the next one.
+        // The relay must never take a message back out of the inbox. A real closure reads during
+        // the relay's turn, so it could get the following message, and would see a gap.
         assert!(self.inbox.len() >= self.readable.len(), "the relay makes a gap in the inbox");
         let Some(sender) = sender.filter(|_| self.inbox.len() > self.readable.len()) else {
             return;
@@ -196,7 +197,8 @@ impl<'a> Closure<'a> {
         }
     }
 
-    /// Returns after how many messages it stops reading, unless it reads to the end.
+    /// Returns how many messages the closure wants to read, or `None` if it reads until the inbox
+    /// ends.
     fn wanted(&self) -> Option<usize> {
         match (self.fault, self.server.reading) {
             (Some(Fault::NeverReads), _) => Some(0),

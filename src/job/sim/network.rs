@@ -1,8 +1,9 @@
-//! The servers below the jobs, reduced to what `Server` promises.
+//! Simulates the `Server`s on which the jobs run. They provide only what `Server` promises.
 //!
-//! Each stream keeps its order, and survives outages. Streams and events overtake each other. A new
-//! process may get again what its predecessor has got, and a process that ends loses what it has
-//! not delivered. A message for a full stream blocks its outbox.
+//! Each stream delivers in order, and survives outages. Streams and events can overtake each other.
+//! A restarted process may receive a message that its predecessor has already received, and a
+//! process that ends loses the messages that it has not delivered. A message for a full stream
+//! blocks its outbox.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -33,7 +34,8 @@ const STATUSES: usize = 1;
 #[derive(Clone)]
 enum Packet {
     Envelope(Envelope),
-    /// Takes the place of an envelope that was returned to this process.
+    /// Replaces an envelope that was too large, and makes the receiver emit `Event::Missed`. The
+    /// value is the sending process.
     Gap(Incarnation),
 }
 
@@ -47,13 +49,14 @@ struct Server {
     pid: Pid,
     incarnation: Incarnation,
     outbox: Receiver<Envelope>,
-    /// The envelope that was taken from the outbox, and blocks it.
+    /// An envelope that was taken from `outbox`, but waits for a full stream. It blocks the outbox.
     deferred: Option<Envelope>,
-    /// Stands for the outboxes to all single peers, which never block each other.
+    /// One channel that replaces all of the relay's `status_outboxes`. That is enough, because
+    /// statuses never block each other.
     status_outbox: Receiver<Envelope>,
     inbox: Sender<Envelope>,
     event_sender: Sender<Event>,
-    /// The events that the relay cannot see yet.
+    /// The events that have occurred, but were not yet sent to the relay.
     events: VecDeque<Event>,
     links: Rc<RefCell<Vec<LinkReport>>>,
     /// Whether the closure's next message to a peer counts as too large.
@@ -67,11 +70,13 @@ struct Server {
 
 #[derive(Default)]
 struct Stream {
-    /// The packets, and when they arrive at the earliest.
+    /// The packets in flight, each with its earliest time of arrival.
     queue: VecDeque<(Time, Packet)>,
-    /// When a slow link will have transmitted the packets. Until then, the stream is full.
+    /// When a slow link will have transmitted all packets in `queue`. Until then, the stream counts
+    /// as full.
     busy_until: Time,
-    /// A delivered packet whose acknowledgement is missing, and who has got it.
+    /// The last delivered packet and the process that received it, if its acknowledgement was lost.
+    /// If the peer restarts, the new process receives the packet again.
     unacknowledged: Option<(Incarnation, Packet)>,
 }
 
@@ -175,7 +180,8 @@ impl<'a> Network<'a> {
                 let is_busy = now < server.streams[index(peer)][MAILBOX].busy_until;
                 server.links.borrow_mut()[index(peer)].is_busy = is_busy;
 
-                // Connections take their time.
+                // Nothing reaches a peer that is not running, is cut off or is suspended. Also skip
+                // a quarter of the steps at random, to simulate slow connections.
                 let Some(other) = &mut self.servers[index(peer)] else { continue };
                 if outage.is_some() || self.scenario.is_suspended(peer, now) || random.u8(..4) == 0
                 {
@@ -199,14 +205,16 @@ impl<'a> Network<'a> {
             }
         }
         for server in self.servers.iter_mut().flatten() {
-            // Events may arrive just after the relay has looked for them.
+            // Hold back some events until a later step. This simulates events that arrive just
+            // after the relay has looked for them.
             while !server.events.is_empty() && random.u8(..4) > 0 {
                 server.emit_event();
             }
         }
     }
 
-    /// If there is an outage, returns whether it refuses connections.
+    /// Returns `None` if no outage separates `from` from `to` at `now`. Otherwise, returns whether
+    /// the outage refuses connections.
     fn outage(&self, from: Pid, to: Pid, now: Time) -> Option<bool> {
         let mut outages = self.scenario.outages.iter();
         let outage = outages.find(|it| it.from == from && it.to == to && it.during.contains(&now));
@@ -297,7 +305,8 @@ impl Server {
         let _ = self.event_sender.send(event);
     }
 
-    /// A server does not count the time for which it is suspended.
+    /// Postpones the server's timers by the length of a suspension, because a real server does not
+    /// count that time towards its timeouts.
     fn skip(&mut self, pause: Duration) {
         self.stops_at = self.stops_at.map(|time| time + pause);
         for detector in &mut self.detectors {

@@ -33,11 +33,12 @@ pub(super) struct Process<'a> {
     beginning: Receiver<()>,
     result_sender: Sender<Return>,
     pub(super) closure: Closure<'a>,
-    /// Whether its view is final.
+    /// Whether the process has ever reached `Stage::Working`, in which its view is final.
     pub(super) has_begun: bool,
     pub(super) has_called_closure: bool,
     has_returned: bool,
-    /// The servers whose credit it has ever waited for, while its closure was stuck in `send`.
+    /// The servers from which this process has ever lacked credit while its closure was stuck:
+    /// blocked in `send`, and not reading its unread messages.
     pub(super) was_stuck_behind: BTreeSet<Pid>,
     /// What `run` has returned.
     pub(super) result: Option<Outcome>,
@@ -156,7 +157,8 @@ impl<'a> Process<'a> {
             return;
         }
         for server in self.scenario.pids() {
-            // A server that was stuck behind itself has already widened its window in this turn.
+            // A server that lacked credit from itself has already widened its own window in this
+            // turn, so `may_send` no longer shows the lack.
             let lacked_credit = server == self.pid || !self.protocol().may_send(server.into());
             if includes(self.pid, to, server) && lacked_credit {
                 self.was_stuck_behind.insert(server);

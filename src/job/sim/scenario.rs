@@ -1,4 +1,5 @@
-//! What a seed decides in advance: the programs, the faults, and what should come of them.
+//! The scenario that is drawn from a seed before the simulation starts: each server's program, the
+//! faults, and the expected outcome.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -25,7 +26,7 @@ const LATEST_START: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct Scenario {
     pub(super) expectation: Expectation,
-    /// The pids count from 0, so that they are indexes too.
+    /// The servers, indexed by pid. Pids count from 0.
     pub(super) servers: Vec<Server>,
     /// How many jobs each server runs, one after the other.
     pub(super) rounds: u32,
@@ -35,9 +36,10 @@ pub(super) struct Scenario {
     pub(super) latency: Duration,
     pub(super) slow_link: Option<SlowLink>,
     pub(super) outages: Vec<Outage>,
-    /// Each kills a process at some time. It restarts shortly afterwards.
+    /// Which servers are killed, and when. A killed server restarts shortly afterwards.
     pub(super) kills: Vec<(Pid, Time)>,
-    /// Each stops all threads of a server for some time, and delays its next start.
+    /// Which servers are suspended, and when. During a suspension, none of the server's threads
+    /// run, and no new process of it starts.
     pub(super) suspensions: Vec<(Pid, Range<Time>)>,
     /// How many bytes `max_message` leaves for the reason of a failure.
     pub(super) max_reason: usize,
@@ -47,7 +49,8 @@ pub(super) struct Scenario {
 pub(super) enum Expectation {
     /// All faults can be waited out, so every job succeeds.
     Success,
-    /// Only the first process of this server has a fault. All others name it, and a retry succeeds.
+    /// The given server has the only fault, and only in its first process. The errors of all other
+    /// servers must name that server, and a retry must succeed.
     Blame(Pid, Fault),
     /// There are too many faults to predict the outcomes.
     Anything,
@@ -66,7 +69,8 @@ pub(super) struct Server {
     pub(super) outbox_capacity: usize,
     /// How many steps the closure takes at most between two turns of its relay.
     pub(super) speed: usize,
-    /// The faults of its first processes.
+    /// The fault of each of the server's processes, in the order in which they start. Processes
+    /// beyond the end of the list have no fault.
     pub(super) faults: Vec<Option<Fault>>,
 }
 
@@ -76,8 +80,8 @@ pub(super) enum Style {
     SendFirst,
     /// Sends and reads on two threads.
     Threads,
-    /// Sends a message for each one that it reads, and the rest when it has read all. If its inbox
-    /// ends early, it sends less without noticing.
+    /// Sends one message for each message that it reads, and sends the rest when it has finished
+    /// reading. If its inbox ends early, the closure sends fewer messages and reports no error.
     Forward,
 }
 
@@ -91,15 +95,16 @@ pub(super) enum Reading {
     AtMost(usize),
 }
 
-/// Faults with a number strike after as many steps of the closure, or just before it would return.
+/// A fault of one process. `Error` and `Crash` strike after the given number of steps of the
+/// closure, or just before the closure would return if it takes fewer steps.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fault {
-    /// The closure drops its channels, cleans up for some time, and returns an error.
+    /// The closure drops its outbox, cleans up for the given time, and returns an error.
     Error(u32, Duration),
     Crash(u32),
     /// The closure sends to a server that does not read from it.
     Misaddressed(Pid),
-    /// The server returns the first message to a peer.
+    /// The server rejects the closure's first message to a peer as too large.
     TooLarge,
     NeverReads,
     /// The closure expects one message more than it gets.
@@ -133,7 +138,7 @@ impl Fault {
     }
 }
 
-/// All other links have unlimited bandwidth.
+/// The one link whose bandwidth is limited. All other links have unlimited bandwidth.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SlowLink {
     from: Pid,
@@ -141,7 +146,7 @@ pub(super) struct SlowLink {
     bytes_per_second: u32,
 }
 
-/// Nothing gets from one server to another.
+/// A period in which no packet from the server `from` reaches the server `to`.
 #[derive(Debug)]
 pub(super) struct Outage {
     pub(super) from: Pid,
@@ -176,8 +181,9 @@ impl Scenario {
         scenario
     }
 
-    /// Draws a boss that deals out tasks on one thread, and reads the results slowly on another.
-    /// Each of its two workers gets 16 windows of tasks, and returns as much.
+    /// Draws a boss that hands out tasks on one thread, and reads the results slowly on another.
+    /// Each of its two workers receives 16 times `WINDOW` bytes of tasks, and returns as many bytes
+    /// of results.
     pub(super) fn draw_slow_boss(random: &mut Rng) -> Self {
         let [boss, first, second] = [0, 1, 2].map(Pid::new);
         let to = |pid| (Recipient::Peer(pid), WINDOW as usize / 4);
@@ -246,8 +252,9 @@ impl Scenario {
         Self::without_faults(servers, random)
     }
 
-    /// Draws a server that receives ten windows over a fast link. Meanwhile, it sends five windows
-    /// over a slow link, which takes 80 s. It may broadcast those, so that they use both links.
+    /// Draws a server that receives 10 times `WINDOW` bytes over a fast link. Meanwhile, it sends 5
+    /// times `WINDOW` bytes over a slow link, which takes 80 s. With some seeds, the server
+    /// broadcasts its messages, so that they use both links.
     pub(super) fn draw_fast_flow_beside_slow_one(random: &mut Rng) -> Self {
         let [source, middle, sink] = [0, 1, 2].map(Pid::new);
         let windows = |count: usize, to| vec![(to, WINDOW as usize / 8); count * 8];
@@ -317,7 +324,7 @@ impl Scenario {
     }
 
     fn add_harmless_kills(&mut self, random: &mut Rng) {
-        // No job can begin before the last server starts.
+        // A kill before the last server starts is harmless, because the job cannot have begun yet.
         let last_start = self.servers.iter().map(|server| server.starts_at).max().unwrap();
         for _ in 0..random.u8(..3) {
             self.kills.push((
@@ -338,7 +345,7 @@ impl Scenario {
         }
         let length = up_to(TIMEOUT * 2, random);
         for pid in self.pids() {
-            // The signals do not arrive at the same moment.
+            // Real servers are not all suspended at the same moment.
             let start = start + up_to(LONGEST_PAUSE, random);
             self.suspensions.push((pid, start..start + length));
         }
@@ -362,7 +369,8 @@ impl Scenario {
         self.expectation = Expectation::Blame(culprit, fault);
         self.retries = u32::from(!fault.is_absence() && random.bool());
         if matches!(fault, Fault::Error(..)) {
-            // The symptom must fit into the first half of a shortened reason.
+            // A reason that is too long loses its middle. The part before the cut must still
+            // contain the text of `Fault::symptom`.
             self.max_reason = random.usize(2 * "failed: disk full…".len()..300);
         }
     }
@@ -489,7 +497,8 @@ impl Server {
     }
 }
 
-/// Servers that keep their outboxes until their inboxes end must not wait for each other.
+/// Returns whether server `pid` may keep its outbox until its inbox ends. A cycle of such servers
+/// would wait for each other forever, so only a server whose sources all have lower pids may do so.
 fn may_keep_outbox(pid: Pid, sources: &[Pid]) -> bool {
     sources.iter().all(|&source| source < pid)
 }

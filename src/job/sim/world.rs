@@ -19,8 +19,9 @@ use crate::job::sim::scenario::{
 use crate::job::status::Outcome;
 use crate::time::Time;
 
-/// No process runs longer. It may wait out the timeout to meet, in an outage, and to leave, and it
-/// may be suspended.
+/// A process that runs for longer than this counts as hanging. A correct process may wait for the
+/// whole timeout three times: to meet its peers, in an outage, and to exit. It may also be
+/// suspended.
 const LONGEST_JOB: Duration = TIMEOUT.saturating_mul(8);
 
 const LONGEST_RESTART: Duration = Duration::from_secs(1);
@@ -34,7 +35,8 @@ pub(super) struct World<'a> {
     processes: Vec<Process<'a>>,
     supervisors: Vec<Supervisor>,
     kills: Vec<(Pid, Time)>,
-    /// The most that any inbox has held from one source, without its newest message.
+    /// The most bytes that any inbox has held from one source, not counting that source's newest
+    /// message.
     pub(super) largest_backlog: u64,
 }
 
@@ -75,7 +77,7 @@ impl<'a> World<'a> {
     pub(super) fn run(&mut self) {
         let mut quiet_steps = 0;
         while self.supervisors.iter().any(|supervisor| supervisor.starts_at.is_some()) {
-            // Hurry while everybody waits.
+            // Take longer steps while no server makes progress, so that timeouts pass quickly.
             let longest_step = Duration::from_millis(if quiet_steps < 3 { 20 } else { 300 });
             let step = up_to(longest_step, &mut self.random);
             self.now += step;
@@ -199,13 +201,14 @@ impl<'a> World<'a> {
         &self.processes.iter().rfind(|process| process.pid == pid).unwrap().closure
     }
 
-    /// Returns the process of a server in the run of another process.
+    /// Returns the process of `server` that takes part in the same run of the job as `process`.
     fn partner(&self, process: &Process<'_>, server: Pid) -> &Process<'a> {
         let number = process.view()[&server].number().unwrap().to_wire();
         &self.processes[number as usize - 1]
     }
 
-    /// Promise 3: all servers have started with the same manifest, and would notice a crash.
+    /// Checks promise 3 of `Job` when the closure of `process` is called. All servers must have the
+    /// same manifest, and must have begun the job, so that they would notice a crash.
     fn check_beginning(&self, process: &Process<'_>) {
         for server in self.scenario.pids() {
             let partner = self.partner(process, server);
@@ -214,7 +217,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Only a deadlock lets an inbox grow. Returns the largest backlog of one source.
+    /// Checks that no source exceeds its window in the inbox of `process`, unless the two were in a
+    /// deadlock. Returns the most unread bytes from one source, not counting its newest message.
     fn check_inbox_size(&self, process: &Process<'_>) -> u64 {
         let inbox = process.unread();
         let mut largest = 0;
@@ -228,8 +232,8 @@ impl<'a> World<'a> {
         largest
     }
 
-    /// Returns whether a reader and its source are on a cycle of servers that were each stuck
-    /// behind the next one.
+    /// Returns whether `reader` and `source` lie on a cycle of servers, each of which has at some
+    /// time been stuck waiting for credit from the next one.
     fn were_deadlocked(&self, reader: &Process<'_>, source: Pid) -> bool {
         let mut ahead = BTreeSet::from([reader.pid]);
         for _ in self.scenario.pids() {
@@ -241,7 +245,7 @@ impl<'a> World<'a> {
             && self.partner(reader, source).was_stuck_behind.contains(&reader.pid)
     }
 
-    /// Promise 4: the inbox ends after the last message of each source.
+    /// Checks promise 4 of `Job`: the inbox ends only after the last message of each source.
     fn check_inbox_end(&self, process: &Process<'_>) {
         for &source in &self.scenario.server(process.pid).sources {
             let source = self.partner(process, source);
@@ -289,7 +293,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// A closure's error must stay within its run, or retries would fail each other for ever.
+    /// Checks that a closure's error fails only the processes of its own run. If the error spread
+    /// to the next run, the retries would make each other fail forever.
     fn check_origin_of_outcome(&self, process: &Process<'_>) {
         let Some(Err(failure)) = &process.result else { return };
         if failure.to_string().contains("disk full") {
@@ -301,7 +306,9 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Promises 2 and 3: a fault is named by all, and anything less is waited out.
+    /// Checks promises 2 and 3 of `Job` against the scenario's `Expectation`. If one server has a
+    /// fault, the errors must name that server and the fault. If all faults are harmless, every job
+    /// must succeed.
     pub(super) fn check_outcomes(&self) {
         let successes = vec![Ok(()); self.scenario.rounds as usize];
         for (pid, supervisor) in self.scenario.pids().zip(&self.supervisors) {
@@ -316,7 +323,7 @@ impl<'a> World<'a> {
                 Expectation::Blame(culprit, fault) => {
                     let failure = results[0].as_ref().unwrap_err();
                     assert!(failure.to_string().contains(fault.symptom()), "{pid}: {failure}");
-                    // Each side of a mismatch takes the other one for wrong.
+                    // If the server lists differ, each side blames the other.
                     assert!(failure.server == culprit || fault == Fault::OtherOrder, "{failure}");
                     if self.scenario.retries > 0 {
                         assert_eq!(results[1..], successes, "at server {pid}");
