@@ -10,12 +10,14 @@ use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Server;
 
-/// Each peer has a dedicated outbox for control messages, which fills up only if its capacity is
-/// tiny. A send to a full one waits this long, then fails and is retried later.
+/// How long `offer` waits for space in a peer's outbox for control messages. If the wait times out,
+/// the relay retries later. That outbox fills up only if its capacity is tiny.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// While a second outbox is in use, a link keeps about this many bytes in flight, or more on a long
-/// path. A link with fewer unacknowledged bytes is therefore not slowed down.
+/// The number of unacknowledged bytes from which a link counts as busy.
+///
+/// While two outboxes send over one link, the link limits its bytes in flight to about this many,
+/// or more on a long path. A second outbox therefore does not slow down a link that has fewer.
 const BUSY_BYTES: u64 = 512 << 10;
 
 /// What the relay needs from a [`Server`] besides its mailbox. The simulation implements this
@@ -26,7 +28,8 @@ pub(in crate::job) trait Carrier {
     fn events(&self) -> &Receiver<Event>;
     fn diagnose(&self, peer: Pid) -> Option<Diagnosis>;
 
-    /// Returns whether so much is on its way to `peer` that a second outbox would slow it down.
+    /// Returns whether the link to `peer` has so many unacknowledged bytes that sending through a
+    /// second outbox would reduce its throughput.
     fn is_link_busy(&self, peer: Pid) -> bool;
 
     /// Puts an envelope into one of the server's outboxes, and may wait briefly for space. Returns

@@ -11,8 +11,9 @@ impl<S> Relay<S> {
         &self.protocol
     }
 
-    /// Wakes for an envelope, even if an event precedes it. The real wait does that if both arrive
-    /// just after it has looked for events.
+    /// Returns a `Wakeup` for the next envelope in the server's inbox, even if an earlier event is
+    /// pending. This simulates a race in `Relay::wait`, in which an event and an envelope both
+    /// arrive just after the check for events.
     pub(in crate::job) fn wake_for_envelope(&self) -> Option<Wakeup> {
         self.network.inbox.try_recv().ok().map(Wakeup::Envelope)
     }

@@ -12,17 +12,19 @@ const BLOCKED_AFTER: Duration = Duration::from_millis(10);
 
 /// The credits that wait in the outbox of the server's mailbox.
 ///
-/// Credits share that outbox with the application's messages, because a link with a second busy
-/// outbox uses smaller frames, which halves the throughput of large messages. But a message to one
-/// slow peer blocks the whole outbox, including the credits for all other peers. The relay then
-/// repeats those credits through the peers' own outboxes.
+/// Credits normally share that outbox with the application's messages, because a link that serves
+/// two busy outboxes uses smaller frames, which halves the throughput of large messages. But a
+/// message to one slow peer blocks the whole outbox, including the credits for all other peers. The
+/// relay then sends a copy of each blocked credit through its peer's outbox for statuses.
 #[derive(Default)]
 pub(super) struct QueuedCredits {
-    /// How many envelopes have ever entered the outbox. This is the position of the newest.
+    /// How many envelopes have ever entered the outbox. The *position* of an envelope is the value
+    /// of this counter just after it entered.
     entered: u64,
     /// The position of each credit and the time at which it entered the outbox, oldest first.
     entries: VecDeque<(u64, Time)>,
-    /// The newest credit for each peer, unless it was repeated.
+    /// For each peer, the newest credit that waits in the outbox. The entry is removed once the
+    /// relay has sent a copy through the peer's outbox for statuses.
     newest: BTreeMap<Pid, QueuedCredit>,
 }
 
@@ -56,7 +58,8 @@ impl QueuedCredits {
         self.newest.remove(&peer);
     }
 
-    /// Returns whether any credit may still have to be repeated.
+    /// Returns whether the outbox holds a credit that the relay would have to resend if the outbox
+    /// is blocked.
     pub(super) fn are_pending(&self) -> bool {
         !self.newest.is_empty()
     }
