@@ -9,7 +9,8 @@ use crate::message::Envelope;
 
 const CONTROL: i64 = i64::MIN;
 
-/// No JSON begins with this byte.
+/// The prefix of an application message whose `msg_id` happens to be `CONTROL`. No JSON begins with
+/// this byte, so such a message cannot be mistaken for a control message.
 const ESCAPE: u8 = 0;
 
 pub(super) fn encode_control(to: Pid, control: &Control) -> serde_json::Result<Envelope> {
