@@ -1,11 +1,14 @@
 //! Checks every state that two servers can reach, within a small scope.
 //!
-//! One server sends, and its peer acknowledges. Each can restart once or be partitioned, and
-//! the sender can end in any way. A partition lasts until the other server counts as down or the
-//! connection is replaced. The receiver can also discard payloads whose arrival it has reported.
-//! The network holds the last few frames of each direction. It can lose, delay or repeat any of
-//! them. States contain no times, so each timer can fire at any moment. In some scopes a
-//! link can also leap at any moment, but only once for each process, which keeps the states finite.
+//! One server sends, and its peer acknowledges. Each can restart once or be partitioned, and the
+//! sender can end in any way. A partition lasts until the other server counts as down or the
+//! connection is replaced. The receiver can also discard payloads that it has already reported as
+//! arrived.
+//!
+//! The network holds the last few frames of each direction, and can lose, delay or repeat any of
+//! them. States contain no times, so each timer can fire at any moment. In some scopes, a link can
+//! also *leap* (skip sequence numbers, see `link/outgoing/leaps.rs`) at any moment. Each process
+//! leaps at most once, which keeps the number of states finite.
 //!
 //! Each step is one turn of one thread, run by the production code:
 //! [`Output::turn`](crate::threads::output::Output) or
@@ -35,7 +38,7 @@ use crate::tests::model::state::{Action, Search, State};
 use crate::threads::ending::Ending;
 use crate::time::Time;
 
-/// When a delayed acknowledgement is due.
+/// The time after which a delayed acknowledgement is due.
 const ACK_DELAY: Duration = Duration::from_millis(10);
 
 impl Search {
@@ -175,13 +178,14 @@ fn scope(faults: Faults) -> Scope {
     }
 }
 
-/// Returns the same scope, but each envelope travels in two fragments.
+/// Returns the smallest scope with these faults in which each envelope travels in two fragments.
 fn fragmented(faults: Faults) -> Scope {
     Scope { frames: [2, 1], max_frame: 16, ..scope(faults) }
 }
 
-/// Returns the smallest scope in which an envelope waits for the inbox, because another one fills
-/// it, and in which the receiver can discard that envelope. The removal takes two more epochs.
+/// Returns the smallest scope in which the receiver can discard an envelope that it has reported as
+/// arrived. The first envelope fills the inbox, and the second waits for the inbox until the
+/// receiver removes the sender. The removal needs two more epochs than the default scope has.
 fn revoking() -> Scope {
     Scope { envelopes: 2, epochs: 4, reads_at_once: false, ..scope(Faults::Removal) }
 }
@@ -199,8 +203,8 @@ fn link_keeps_its_promises_under_each_fault() {
     check(revoking());
 }
 
-/// A leap multiplies the states by about ten, which is too much for the scope with a removal. The
-/// simulation removes peers while it leaps.
+/// Leaves out the scope with a removal, because a leap multiplies the number of states by about
+/// ten, which is too many for that scope. The simulation covers removals together with leaps.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn link_keeps_its_promises_while_it_leaps() {
@@ -221,13 +225,14 @@ fn link_keeps_its_promises_in_a_wider_scope() {
     check(Scope { envelopes: 2, frames: [2, 1], ..scope(Faults::LateFrame) });
     check(Scope { frames: [1, 2], reads_at_once: false, ..scope(Faults::Leaving) });
     check(Scope { frames: [1, 2], ..scope(Faults::Restarts) });
-    // It takes two envelopes for one of them to wait for the inbox of the old process.
+    // With two envelopes, the second can still be waiting for the inbox when the receiver restarts.
     check(Scope { envelopes: 2, reads_at_once: false, ..scope(Faults::Restarts) });
     for faults in [Faults::Restarts, Faults::LateFrame, Faults::Leaving] {
         check(fragmented(faults));
     }
     for faults in [Faults::Restarts, Faults::Partitions, Faults::LateFrame, Faults::Leaving] {
-        // Here the feedback channel holds two statuses. With one, a full channel delays the others.
+        // Let the feedback channel hold two statuses. In the other scopes it holds one, so a second
+        // status has to wait until the output thread has read the first.
         check(Scope { feedback: 2, ..scope(faults) });
     }
 }

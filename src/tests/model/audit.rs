@@ -12,15 +12,16 @@ use crate::threads::ending::Ending;
 pub(super) struct Audit {
     /// The current process of the sender: 0, or 1 after its restart.
     sender: usize,
-    /// How many envelopes this process accepted.
+    /// How many envelopes the sender's current process has accepted from its application.
     pub(super) pushed: u64,
-    /// How many of them entered the inbox of any process of the receiver.
+    /// How many of the `pushed` envelopes have entered the inbox of any process of the receiver.
     delivered: u64,
-    /// How many of them are acknowledged.
+    /// How many of the `pushed` envelopes are acknowledged.
     pub(super) acknowledged: u64,
-    /// How many of them the sender reported as undelivered when it ended.
+    /// How many of the `pushed` envelopes the sender reported as undelivered when it ended.
     undelivered: u64,
-    /// The number that the current receiver expects next from each process of the sender.
+    /// For each process of the sender, the number of the envelope that the receiver's current
+    /// process expects next.
     expected: [u64; 2],
     pub(super) violation: Option<&'static str>,
 }
@@ -63,15 +64,17 @@ impl Audit {
         self.require(report.undelivered == unacknowledged, "the final report is wrong");
         let loss = Loss::Unacknowledged { peer: Side::Receiver.pid(), count: unacknowledged };
         self.require(report.losses.contains(&loss) == (unacknowledged > 0), "the losses are wrong");
-        // In the scopes in which the sender ends, its peer is lost only if it restarts and then
-        // hears nothing.
+        // A sender that is dropped or shut down may leave envelopes unacknowledged. With any other
+        // ending, it may do so only if its peer is lost. In these scopes, that happens only if the
+        // peer restarts and then hears nothing from the sender.
         let stops = matches!(report.ending, Some(Ending::Drop | Ending::Shutdown));
         let may_give_up = stops || report.is_peer_unreached_since_start;
         self.require(unacknowledged == 0 || may_give_up, "gave up on a peer that is up");
     }
 
-    /// Checks a turn of the sender whose acknowledgements all came from the current receiver. Call
-    /// this before [`observe`](Self::observe).
+    /// Checks that the envelopes that became acknowledged in a turn of the sender were delivered to
+    /// the receiver's current process. Call this only if all acknowledgements of the turn came from
+    /// that process, and before [`observe`](Self::observe).
     pub(super) fn check_acknowledged_by_current_receiver(&mut self, effects: &Effects) {
         let Some(unacknowledged) = effects.unacknowledged else { return };
         let limit = self.acknowledged.max(self.expected[self.sender]);

@@ -1,5 +1,6 @@
-//! Makes the search fast. States differ in few parts, so they share equal servers and frames. Most
-//! turns and recoveries are known from other states.
+//! Caches that make the search fast. Most states differ in only a few parts, so equal servers and
+//! frames are stored once. The results of turns and of liveness checks are memoized, because most
+//! of them recur in many states.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -16,7 +17,7 @@ use crate::tests::model::threads::Effects;
 
 type Memo<K, V> = Mutex<HashMap<K, V>>;
 
-/// The values and results of one search.
+/// The interned servers and frames of one search, and its memoized results.
 #[derive(Default)]
 pub(super) struct Cache {
     servers: Pool<Server>,
@@ -39,7 +40,8 @@ impl Cache {
         self.servers.intern(server)
     }
 
-    /// Returns the result of a turn that runs `after` the last one.
+    /// Returns the result of running `turn` on `server`. `after` is the time since the server's
+    /// previous turn.
     pub(super) fn turn(
         &self,
         server: &Interned<Server>,

@@ -82,7 +82,8 @@ impl Recovery {
         for server in &mut self.servers {
             server.outbox = None;
         }
-        // The receiver would wait for the next process of a peer that has stopped.
+        // If the sender is only stopping, the receiver would wait for it to restart. So drop the
+        // receiver too.
         if self.running().any(|output| output.ending().map(Ending::phase) == Some(Phase::Stopping))
         {
             let requests = &self.servers[Side::Receiver].requests;
@@ -92,7 +93,8 @@ impl Recovery {
         ended && self.audit.is_complete() && self.saw_goodbye == [true; 2]
     }
 
-    /// Runs until all threads wait and `goal` holds. Returns `false` after the timeout.
+    /// Runs the servers until all their threads wait and `goal` holds. Returns `false` if that
+    /// takes longer than `timeout`, or in case of a livelock or a violation of safety.
     fn reaches(&mut self, goal: impl Fn(&Self) -> bool, timeout: Duration) -> bool {
         let deadline = self.now + timeout;
         while self.turns < MAX_TURNS && self.audit.violation.is_none() {

@@ -11,7 +11,7 @@ pub(super) const NOW: Time = Time::after_start(Duration::from_secs(100));
 pub(super) const HEARTBEAT: Duration = Limits::TEST.heartbeat;
 pub(super) const PEER_TIMEOUT: Duration = Limits::TEST.peer_timeout;
 
-/// When a connection is replaced because the peer confirms nothing.
+/// The time after which a server replaces a connection on which the peer has confirmed nothing.
 pub(super) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The scope of a search.
@@ -30,7 +30,8 @@ pub(super) struct Scope {
     pub(super) linger: Duration,
     /// Whether the receiver's application reads at once. Otherwise it reads at any time.
     pub(super) reads_at_once: bool,
-    /// The server whose link may leap once, because the clock of its peer advances.
+    /// The server whose link may leap (skip sequence numbers) once, if any. `Action::Tick` triggers
+    /// the leap by advancing the clock of that server's peer.
     pub(super) leaps: Option<Side>,
     pub(super) faults: Faults,
 }
@@ -48,8 +49,9 @@ pub(super) enum Faults {
     /// The sender restarts at most once. At most one frame reaches the receiver later than the peer
     /// timeout.
     LateFrame,
-    /// The receiver removes the sender from its configuration at most once, and adds it again
-    /// before the sender can notice. That discards what waits for the inbox.
+    /// At most once, the receiver removes the sender from its configuration, and adds it again
+    /// before the sender can notice. The removal discards the payloads that wait for the receiver's
+    /// inbox.
     Removal,
 }
 

@@ -21,7 +21,8 @@ pub(super) struct State {
     pub(super) in_flight: [VecDeque<Interned<Frame>>; 2],
     /// For each server, whether its one fault already happened.
     pub(super) faulted: [bool; 2],
-    /// Whether the last step has revoked an arrival at a receiver that has not restarted.
+    /// Whether the sender learned in the last step that an envelope which was reported as arrived
+    /// is missing again, although the receiver has not restarted.
     pub(super) has_revoked: bool,
     pub(super) audit: Audit,
 }
@@ -35,9 +36,10 @@ pub(super) enum Action {
     Read,
     /// The application ends the server.
     End(Ending),
-    /// A thread runs one turn, this long after the last one.
+    /// A thread runs one turn. The `Duration` is the time since the server's previous turn.
     Run(Turn, Duration),
-    /// The clock that stamps the server's frames advances so far that its peer may leap.
+    /// The clock that stamps the server's frames advances by `LEAP_INTERVAL`. The server's next
+    /// frame then allows the peer's link to leap (skip sequence numbers).
     Tick,
     Restart,
     /// The server removes its peer from the configuration, and adds it again.
@@ -135,8 +137,10 @@ impl State {
     }
 }
 
-/// Whether a turn sends all envelopes that have not arrived, or at least a fragment. If some have
-/// `arrived`, it must also ask whether the peer still has them.
+/// Returns whether the turn with these `effects` has sent all envelopes that have not arrived at
+/// the peer, or at least a fragment. `arrived` counts the envelopes that wait for the peer's inbox.
+/// If there are any, the turn must also request an acknowledgement, to learn whether the peer still
+/// has them.
 fn resends_all(effects: &Effects, arrived: u64) -> bool {
     let frames = || effects.frames.iter();
     let sent: u64 = frames().map(|frame| frame.payload.envelopes()).sum();

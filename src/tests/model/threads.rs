@@ -109,7 +109,7 @@ impl Threads {
         self.output.as_ref()?.link().heard_process()
     }
 
-    /// When a thread runs even if nothing happens before.
+    /// Returns the earliest time at which the wait of one of the threads times out.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         let output_due = self.output.as_ref().map(|_| self.output_wait.until);
         [output_due, self.input_due].into_iter().flatten().min()
