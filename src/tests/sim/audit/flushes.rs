@@ -20,7 +20,8 @@ struct Inbox {
     entered: usize,
     /// How many of them the application has read.
     read: usize,
-    /// The unread messages that a flush has confirmed, each with the value of `entered` back then.
+    /// The unread messages that a flush has confirmed, each with the value of `entered` at the time
+    /// of that flush.
     confirmed: BTreeMap<Record, usize>,
 }
 

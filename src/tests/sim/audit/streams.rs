@@ -25,14 +25,15 @@ impl Link {
         self.steady_outboxes.push(outbox);
     }
 
-    /// Returns whether the outbox shares its stream with another one that keeps sending. The
-    /// documentation of `Server::outbox_to` names this exception.
+    /// Returns whether the outbox shares its stream with another outbox that keeps sending. The
+    /// documentation of `Server::outbox_to` says that such an outbox may starve.
     fn may_starve(&self, outbox: u32) -> bool {
         let mut others = self.steady_outboxes.iter().filter(|steady| **steady != outbox);
         others.any(|other| self.stream_of(*other) == self.stream_of(outbox))
     }
 
-    /// Checks that another envelope occupies the window that was too full for this one.
+    /// Checks an envelope that returned with `WindowFull`: another envelope must be pending in its
+    /// stream. Later envelopes of the same outbox do not count.
     pub(crate) fn check_stream_holds_another(&mut self, record: Record) {
         let outbox = self.entry(record).outbox;
         let stream = self.stream_of(outbox);
