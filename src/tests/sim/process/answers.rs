@@ -119,7 +119,7 @@ impl Process {
             },
             (None, None) => return true,
         };
-        // Otherwise this server has ended.
+        // Sending fails only if this server has ended.
         if is_sent {
             match response {
                 Response::Answer => world.audit.questions.answer(id),

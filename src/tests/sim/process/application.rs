@@ -27,7 +27,7 @@ pub(crate) struct Application {
     pub(super) extra_outboxes: Vec<ExtraOutbox>,
     /// How many additional outboxes were opened.
     pub(super) opened: u32,
-    /// The threads that keep sending through the healing.
+    /// The sources of steady traffic, which keep sending after the faults have ended.
     pub(super) sources: Vec<Source>,
     pub(crate) asking: Asking,
     pub(crate) flushing: Flushing,
@@ -76,11 +76,13 @@ pub(crate) struct Application {
 #[derive(Clone, Copy)]
 pub(super) struct Draining {
     pub(super) called_at: Time,
-    /// For how long calls must still wait for a peer that is away.
+    /// How long after `called_at` a call must still wait for a peer that is away.
     pub(super) lingers_for: Duration,
-    /// `None` until the supervisor of a service gives up.
+    /// The deadline of the drain. The default stop of a service has none until its supervisor gives
+    /// up.
     pub(super) deadline: Option<Deadline>,
-    /// Whether the call came in time to keep the server from finishing.
+    /// Whether `drain` was called before the output thread began to end. The drain then holds a
+    /// placeholder outbox, which keeps the server from finishing.
     pub(super) holds_outbox: bool,
     /// Whether the call came before the application ended the server.
     pub(super) precedes_ending: bool,
@@ -94,9 +96,9 @@ pub(super) struct Deadline {
 
 /// The next step in handling an envelope, for which the worker of a service may have to wait.
 pub(super) enum Task {
-    /// It passes the piece of work with this number on.
+    /// The worker sends the piece of work with this number to the next service.
     Forward(u64),
-    /// It answers a question, as soon as its own `nested` call has returned.
+    /// The worker answers a question, as soon as its own `nested` call has returned.
     Answer { question: Envelope, nested: Option<QuestionId> },
 }
 

@@ -33,7 +33,7 @@ enum Fact {
     OtherClusterName,
 }
 
-/// The words of a diagnosis, and a fact that they claim.
+/// Phrases that can occur in a diagnosis, each with a fact that must then be true.
 const CLAIMS: [(&str, Fact); 8] = [
     ("accepts connections", Fact::Accepted),
     ("are refused", Fact::Refused),
@@ -42,7 +42,8 @@ const CLAIMS: [(&str, Fact); 8] = [
     ("does not list the key", Fact::OwnKey),
     ("leads back", Fact::OwnAddress),
     ("another cluster name", Fact::OtherClusterName),
-    // Frames explain nothing while no server listens at the peer's url.
+    // Frames with another cluster name explain the peer's absence only if a server accepts
+    // connections at the peer's url.
     ("another cluster name", Fact::Accepted),
 ];
 
@@ -56,7 +57,7 @@ pub(super) struct History {
     facts: BTreeMap<Fact, Time>,
     /// When the process last accepted a frame of the peer.
     heard_at: Time,
-    /// When the peer last heard the process, according to these frames.
+    /// When the peer last heard the process, according to the accepted frames.
     confirmed_at: Time,
     /// When the first frame of each process with another cluster name arrived.
     first_rejected_at: BTreeMap<ProcessId, Time>,
@@ -67,7 +68,8 @@ impl History {
         self.facts.clear();
     }
 
-    /// The process learns the result of its last attempt only after the pause.
+    /// Extends the recent facts to the end of a suspension, because the process learns the result
+    /// of its last attempt to connect only when it resumes.
     pub(super) fn note_pause(&mut self, until: Time, now: Time) {
         for at in self.facts.values_mut().filter(|at| **at + ATTEMPT >= now) {
             *at = until.max(*at);
@@ -91,7 +93,7 @@ impl Process {
         link.stuck = false;
         world.network.has_had_mistakes |= link.url != Url::Right;
         link.history.facts.insert(fact, world.now);
-        // The network knows neither keys nor wrong urls.
+        // The memory network models neither keys nor wrong urls, so report those results here.
         let fail = |failure| link.owner.report(ConnectionEvent::Failed(failure));
         match (fact, link.url) {
             (Fact::PeerKey, _) => fail(ConnectionFailure::Keys(KeyMismatch::PeerKeyUnlisted)),
@@ -148,7 +150,8 @@ impl Process {
         Some(diagnosis)
     }
 
-    /// Checks that each claim was true during the current absence of the peer, at its current url.
+    /// Checks that each claim of the diagnosis was true at some time during the current absence of
+    /// the peer, and for its current url.
     pub(super) fn check_diagnosis(&self, diagnosis: &Diagnosis, audit: &Audit) {
         let peer = diagnosis.peer();
         let text = diagnosis.to_string();
@@ -171,7 +174,8 @@ impl Process {
         let has_stopped = || endings.stopped.contains(&self.peer_states.process_of(peer));
         let is_true = match text {
             _ if text.contains("has finished") => has_finished(),
-            // A peer that finishes without delivering everything says no goodbye.
+            // A peer that has finished can appear to have stopped, because it says no goodbye if it
+            // could not deliver everything.
             _ if text.contains("has stopped") => has_stopped() || has_finished(),
             _ if text.contains("has removed") => {
                 audit.has_removed(self.peer_states.process_of(peer), self.pid)

@@ -21,7 +21,8 @@ pub(super) struct FeedbackTap {
 }
 
 impl FeedbackTap {
-    /// Also returns the ends for the input thread and for the output thread.
+    /// Returns the tap, with the sender for the input thread and the receiver for the output
+    /// thread.
     pub(super) fn new(capacity: usize) -> (Self, (Sender<Feedback>, Receiver<Feedback>)) {
         let (input_end, from_input) = bounded(capacity);
         let (to_output, output_end) = unbounded();

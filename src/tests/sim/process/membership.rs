@@ -75,7 +75,8 @@ impl Process {
         self.pending_change.as_ref().is_some_and(adds)
     }
 
-    /// Uses a new url from the turn on in which the output thread applies it.
+    /// Switches to the new url of a pending `Reroute`. Call this after a turn of the output thread,
+    /// which applies the change, and before the frames of that turn are passed to the network.
     pub(super) fn switch_url(&mut self) {
         let Some(change) = self.pending_change.as_ref().filter(|it| !it.output_done) else {
             return;

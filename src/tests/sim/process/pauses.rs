@@ -1,4 +1,4 @@
-//! Remembers the pauses of a process, which must not count towards its waits.
+//! Records the suspensions of a process, which the server must not count as time spent waiting.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::time::Time;
 
 pub(super) struct Pauses {
-    /// How much of a pause a server may overlook. A thread plans to sleep for up to one heartbeat
-    /// interval, and may wake up later by another one.
+    /// How much of a suspension a server may fail to notice. A thread plans to sleep for up to one
+    /// heartbeat interval, and may wake up one more interval late without suspecting a suspension.
     tolerance: Duration,
     all: Vec<Range<Time>>,
 }
@@ -17,7 +17,7 @@ impl Pauses {
         Self { tolerance: heartbeat * 2, all: Vec::new() }
     }
 
-    /// Begins a pause, or prolongs the current one.
+    /// Begins a suspension, or prolongs the current one.
     pub(super) fn begin(&mut self, until: Time, now: Time) {
         match self.all.last_mut() {
             Some(last) if last.end > now => last.end = until,
@@ -31,7 +31,8 @@ impl Pauses {
         }
     }
 
-    /// Returns the most time that a server may count between `since` and `now`.
+    /// Returns an upper bound on the time that the server counts as elapsed between `since` and
+    /// `now`. It includes the part of each suspension that the server may fail to notice.
     pub(super) fn awake(&self, since: Time, now: Time) -> Duration {
         let later = self.all.iter().filter(|pause| pause.start >= since);
         let noticed =
@@ -39,13 +40,14 @@ impl Pauses {
         (now - since).saturating_sub(later.map(noticed).sum())
     }
 
-    /// Returns the least time that a server must count between `since` and `now`.
+    /// Returns a lower bound on the time that the server counts as elapsed between `since` and
+    /// `now`. It excludes all suspensions in full.
     pub(super) fn surely_awake(&self, since: Time, now: Time) -> Duration {
         let later = self.all.iter().filter(|pause| pause.end >= since);
         (now - since).saturating_sub(later.map(|pause| pause.end - pause.start).sum())
     }
 
-    /// Returns `time`, or the beginning of the pause that contains it.
+    /// Returns `time`, or the beginning of the suspension that contains it.
     pub(super) fn last_awake(&self, time: Time) -> Time {
         let pause = self.all.iter().find(|pause| pause.contains(&time));
         pause.map_or(time, |pause| pause.start)

@@ -1,7 +1,8 @@
 //! Checks that an ending waits for each peer for as long as `docs/ending.md` promises.
 //!
-//! Each promise is a check of its own, and none of them knows how the server chooses its wait. The
-//! audit says what a peer lacks, and the simulation keeps its own times, which leave out pauses.
+//! Each promise has its own check, and no check depends on how the server chooses its wait. The
+//! audit says which messages a peer lacks. The simulation measures the times itself, and leaves out
+//! suspensions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,26 +26,29 @@ const STATUS_DELAY: Duration = Duration::from_millis(20);
 pub(super) struct PeerWaits {
     /// Since when the peer has been unable to receive.
     pub(super) away_since: Option<Time>,
-    /// Since when it has been able to.
+    /// Since when the peer has been able to receive.
     present_since: Option<Time>,
     /// Since when the peer has been silent or without an inbox.
     departed_since: Option<Time>,
     /// The earliest time at which its last acknowledgement of a message can have arrived.
     acknowledged_at: Time,
-    /// How long the peer has blocked an outbox while it could not receive, since it last stayed for
-    /// the linger time. This leaves out the exits that may take any time.
+    /// How long the peer has blocked an outbox while it could not receive. Reset when the peer has
+    /// been present for the linger time. Time spent in a *slow exit* does not count: that is the
+    /// exit of a drained process, for which an outbox may wait without a limit.
     pub(super) lingered: Duration,
-    /// The time of the last turn, if that left an outbox blocked in this way.
+    /// The time of the last turn, if the peer then blocked an outbox and could not receive.
     lingered_at: Option<Time>,
-    /// For each process of the peer since then, how long such an exit has blocked an outbox.
+    /// For each process of the peer, how long its slow exit has blocked an outbox. Reset together
+    /// with `lingered`.
     exits: BTreeMap<IncarnationNumber, Duration>,
-    /// The process that was in such an exit at the last turn, if any was.
+    /// The process that was in a slow exit (see `lingered`) at the last turn, if any.
     exiting: Option<IncarnationNumber>,
-    /// The time of the last turn in or just after such an exit.
+    /// The time of the last turn during or just after a slow exit (see `lingered`).
     pub(super) exited_at: Time,
 }
 
-/// Keeps the time since which a condition has held.
+/// Updates `since` to the time since which a condition has held without a break, or to `None` if it
+/// does not hold now.
 fn follow(since: &mut Option<Time>, holds: bool, now: Time) {
     *since = holds.then(|| since.unwrap_or(now));
 }
@@ -72,8 +76,8 @@ impl Process {
                 waits.lingered = Duration::ZERO;
                 waits.exits.clear();
             }
-            // A drained process may take any time to exit, unless its predecessors have used that
-            // up.
+            // A drained process may take any time to exit, unless the slow exits of the peer's
+            // earlier processes have already blocked an outbox for longer than `TIME_TO_STOP`.
             let earlier = waits.exits.iter().filter(|(it, _)| Some(**it) != peer.process());
             let may_take_long = peer.has_begun_drain()
                 && peer.linger_stage(own_time) == LingerStage::Stopping
@@ -94,8 +98,9 @@ impl Process {
         }
     }
 
-    /// Records the acknowledgements of a turn. If a peer has restarted or closed its inbox, the
-    /// link also reports the part of a batch that was acknowledged long ago, which does not count.
+    /// Records when each peer last acknowledged a message. Ignores a process that was replaced or
+    /// has closed its inbox, because the link then also reports the part of a batch that was
+    /// acknowledged long ago.
     pub(super) fn note_acknowledged(&mut self, acknowledged: &[Acknowledged], now: Time) {
         let arrived_at = self.pauses.last_awake(now.saturating_sub(STATUS_DELAY));
         for link in self.output.logic.iter().flat_map(Output::links) {
@@ -139,7 +144,7 @@ impl Process {
             promise(is_long_ago(began_at), "a drained server gives any peer the linger time");
             return;
         }
-        // No other wait goes on for a peer that is lost.
+        // Apart from the drained server above, no ending has to wait for a peer that is lost.
         if waits.away_since.is_some_and(is_long_ago) {
             return;
         }

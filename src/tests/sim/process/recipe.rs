@@ -29,10 +29,10 @@ pub(crate) struct Program {
 pub(crate) enum Recipe {
     /// It sends its messages, and ends at once.
     Source,
-    /// It reads while it sends, drops its outbox, and reads its inbox to the end. A sink is such a
-    /// program without messages.
+    /// The program reads while it sends, drops its outbox, and reads its inbox to the end. With no
+    /// messages to send, it is a pure sink.
     Exchange,
-    /// It sends a message for each one that it reads, until this peer has finished. It shuts down
-    /// if the peer stays away.
+    /// The program sends a message for each one that it reads, until `source` has finished. It
+    /// shuts down if `source` is lost.
     Worker { source: Pid },
 }

@@ -67,7 +67,8 @@ pub(crate) struct Process {
     /// The time by which the process must end, if there is a limit.
     pub(super) end_by: Option<Time>,
     pub(super) pauses: Pauses,
-    /// What decides how long the server may, and must, wait for each peer.
+    /// The observations of each peer from which the checks derive how long the server may, and
+    /// must, wait for that peer.
     pub(super) waits: BTreeMap<Pid, PeerWaits>,
     pub(super) ran_at: Time,
     pub(super) shared: Shared,

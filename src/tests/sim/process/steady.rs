@@ -102,7 +102,8 @@ impl Process {
     }
 
     fn send_burst(&mut self, source: &Source, world: &mut Context<'_>) {
-        // A removed peer is added again only once the outboxes are empty.
+        // After the faults, send nothing while a peer is removed, because the simulation adds the
+        // peer again only once the outboxes are empty.
         let awaits_addition = world.healed && self.members().count() < self.links.len();
         if awaits_addition || !self.peer_states.is_reported_up(source.peer) {
             return;

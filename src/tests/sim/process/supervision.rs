@@ -23,13 +23,13 @@ use crate::time::Time;
 
 pub(super) struct Supervision {
     supervisor: Supervisor,
-    /// How many envelopes the inbox has held since `handled_at`.
+    /// The lowest number of envelopes in the inbox so far, which was reached at `handled_at`.
     unhandled: usize,
     handled_at: Time,
-    /// When each peer last acknowledged something new. Every delivery changes that.
+    /// When each peer last acknowledged something new. Every delivery changes one of these times.
     progressed_at: Vec<Time>,
-    /// When the stop last had a reason to go on: the application ran, a running peer lacked a
-    /// message, or one of those times changed.
+    /// When the stop last had a reason to go on: the application had not ended the server yet, a
+    /// running peer lacked a message, or `progressed_at` changed.
     active_at: Time,
     /// The stage of each peer, and when it began.
     stages: BTreeMap<Pid, (LingerStage, Time)>,
