@@ -179,9 +179,9 @@ impl World {
         self.network.has_had_mistakes = true;
     }
 
-    /// After the faults, no server restarts, so an outbox that waits for one would wait for ever.
-    /// The same goes for a peer that has removed this server unnoticed. The application therefore
-    /// removes that peer, as the documentation of `OnOutage` advises.
+    /// Removes each peer that would block an outbox for ever, as the documentation of `OnOutage`
+    /// advises. After the faults, that is a peer that has ended, because servers no longer restart,
+    /// or a peer that has removed this server without the server noticing.
     fn release_outboxes(&mut self) {
         for at in 0..self.processes.len() {
             for peer in self.processes[at].waits_for(self.now) {
@@ -293,7 +293,8 @@ impl World {
             let downtime = self.longest_downtime(pid);
             let start = self.now + up_to(&mut self.rng, downtime);
             self.kill(pid, start);
-            // A program is started again only if it has work left, but then even after the faults.
+            // A server that runs a finite program restarts only if the program has work left. In
+            // that case it restarts even after the faults have ended.
             let Some(program) = program else { continue };
             self.starts.retain(|(starting, _)| *starting != pid);
             if is_interrupted {
@@ -379,8 +380,9 @@ impl World {
         self.continue_crash_loop(pid);
     }
 
-    /// Draws the incarnation of a new process. If the process takes over an address, it gets the
-    /// larger one.
+    /// Draws the incarnation of a new process. It is larger than all earlier ones, unless the plan
+    /// lets the wall clock jump back. A process that takes over the address of a running process
+    /// always gets a larger incarnation.
     fn draw_id(&mut self, pid: Pid) -> ProcessId {
         let alone = !self.processes.iter().any(|process| process.pid == pid);
         if self.plan.clock_jumps && alone && self.rng.bool() {
@@ -431,18 +433,21 @@ impl World {
             && self.is_connected()
     }
 
-    /// Whether no envelope is on its way. Those for a closed inbox wait for the next process.
+    /// Whether `from` has no envelope or question left to deliver to `to`. Also `true` if `to` has
+    /// closed its inbox, because the envelopes then wait for its next process.
     fn has_delivered_all(&self, from: &Process, to: &Process) -> bool {
         let holds_up = |peer| self.held_up_until(from, peer).is_some();
         let will_ask = || to.is_open() && from.app.asking.will_ask(to.pid, to.id, holds_up);
         !to.is_inbox_open() || self.audit.pending(from.id, to.pid) == 0 && !will_ask()
     }
 
-    /// Returns until when the calls for a peer wait behind unanswered questions, none of which is in
-    /// its inbox.
+    /// If the calls of `from` to `peer` wait behind unanswered questions, returns when the first of
+    /// those questions times out. Returns `None` while the peer's inbox has unread envelopes,
+    /// because they may include such a question.
     ///
-    /// In a quiet world, no answer to these will arrive. The peer has ignored them, or its answers
-    /// were too large, or a removal has dropped them and its goodbye was lost.
+    /// In a quiet world, those questions will never be answered. Either the peer has ignored them,
+    /// or its answers were too large, or it dropped the answers when it removed this server, and
+    /// its goodbye was lost.
     fn held_up_until(&self, from: &Process, peer: Pid) -> Option<Time> {
         let has_unread = self.newest(peer).is_some_and(|at| self.processes[at].has_unread());
         if has_unread { None } else { from.blocked_until(peer, self.now) }

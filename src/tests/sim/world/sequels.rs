@@ -11,7 +11,7 @@ use crate::tests::sim::runner::trace;
 use crate::time::Time;
 use crate::transport::memory::network::Route;
 
-/// The steps that earlier faults have left to do.
+/// The remaining steps of the multi-step faults that have begun.
 #[derive(Default)]
 pub(super) struct Sequels {
     steps: Vec<Step>,
@@ -49,7 +49,8 @@ impl World {
         }
     }
 
-    /// Floods a peer that has stopped reading or is cut off, ends the server, and pauses it.
+    /// Makes `peer` stop reading or cuts it off, and lets the server `pid` flood its outboxes. Then
+    /// schedules the ending of that server, and its suspension shortly afterwards.
     pub(super) fn begin_paused_ending(&mut self, pid: Pid, peer: Pid, until: Time) {
         let held_until = until + self.plan.longest_fault;
         if self.rng.bool() {
@@ -67,7 +68,8 @@ impl World {
         self.sequels.steps.push(Step { due: pauses_at, fault: Fault::Pause, pid, peer });
     }
 
-    /// Begins a loop that lasts for several exits, each of which waits for the unreachable peer.
+    /// Begins a crash loop of the server `pid` that lasts for several processes. Cuts the route to
+    /// `peer`, so that each exit waits for that peer.
     pub(super) fn begin_crash_loop(&mut self, pid: Pid, peer: Pid, until: Time) {
         let until = until + self.plan.longest_fault * 3;
         self.network.cut(Route { from: pid, to: peer }, until);
@@ -83,7 +85,8 @@ impl World {
         self.sequels.steps.push(Step { due, fault, pid, peer });
     }
 
-    /// Returns how long a server may take to restart. In a crash loop, a supervisor is quick.
+    /// Returns how long a server may take to restart. In a crash loop the time is short, as if a
+    /// process supervisor restarted the server at once.
     pub(super) fn longest_downtime(&self, pid: Pid) -> Duration {
         if self.crash_loop(pid).is_some() { HEARTBEAT / 5 } else { self.plan.longest_fault }
     }
