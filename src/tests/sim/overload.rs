@@ -53,7 +53,7 @@ fn draw_line(rng: &mut Rng) -> Line {
 
 /// Draws traffic to server 2. Server 1 has at least one flood and one light flow, in any streams.
 fn draw_traffic(line: Line, rng: &mut Rng) -> Vec<Traffic> {
-    // Even smaller messages would only cost time.
+    // Scale the small messages with the line's rate. Smaller ones would only slow the test down.
     let small = line.bytes_per_second() as usize / 2_000;
     let sizes = [small, 30_000, 200_000];
     let mut channels = [Channel::Mailbox, Channel::Outbox, Channel::Outbox, Channel::Outbox, CALLS];
@@ -106,8 +106,9 @@ fn run_with_fault(cluster: &mut Cluster, line: Line, rng: &mut Rng) {
     lengthen(cluster, line);
 }
 
-/// Makes the lines a little longer. Otherwise a frame could find the shortest delay by luck, which
-/// postpones or ends a probe. On a real network, the drift of the clocks can prevent that.
+/// Adds a little delay to all lines. Otherwise a frame could by luck match the shortest delay
+/// measured so far, which postpones or ends a probe of congestion control. On a real network, clock
+/// drift can prevent such a match.
 fn lengthen(cluster: &mut Cluster, line: Line) {
     cluster.set_lines(Line { round_trip: line.round_trip + ms(4), ..line });
 }

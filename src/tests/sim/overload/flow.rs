@@ -46,10 +46,11 @@ pub(super) struct Outcome {
     pub(super) bytes: usize,
     /// The longest time from sending a message until it was read, or until the call was answered.
     pub(super) longest_wait: Duration,
-    /// The longest time in which something was open, and nothing was read or answered.
+    /// The longest time in which a message was unread or a call unanswered, while the flow made no
+    /// progress.
     pub(super) longest_standstill: Duration,
-    /// The most envelopes of other flows that entered the inbox while a message was the next one
-    /// of this flow. Unlike a time, this does not depend on what the inbox held already.
+    /// The most envelopes of other flows that entered the inbox while one message was next in line
+    /// in this flow. Unlike `longest_wait`, this does not depend on what the inbox already held.
     pub(super) most_overtakers: usize,
 }
 
@@ -62,14 +63,15 @@ pub(super) struct Flow {
     calls: VecDeque<Results<()>>,
     /// When the next message may be sent.
     next_at: Time,
-    /// When each message was sent that is unread, or whose call is open.
+    /// The send times of the unread messages, or of the open calls.
     open: VecDeque<Time>,
     /// For each unread message, how many envelopes had entered the inbox when it was sent.
     unread: VecDeque<usize>,
     measured_since: Time,
     /// When a message was last read or a call answered.
     progressed_at: Option<Time>,
-    /// How many envelopes had entered the inbox with the last message that was read.
+    /// How many envelopes had entered the inbox, up to and including the last message of this flow
+    /// that was read.
     last_position: usize,
     outcome: Outcome,
 }
