@@ -155,7 +155,7 @@ fn diagnose(world: &World, pid: Pid, peer: Pid) -> Option<String> {
     Some(diagnosis.to_string())
 }
 
-/// Lets the trouble last, and checks both servers again and again.
+/// Begins the trouble, and checks the diagnoses of both servers repeatedly while it lasts.
 fn suffer(world: &mut World, trouble: Trouble) {
     trouble.begin(world);
     world.run_for(SILENT_CONNECTION);
@@ -173,8 +173,9 @@ fn suffer(world: &mut World, trouble: Trouble) {
     }
 }
 
-/// Server 1 cannot tell a misconfigured process from a stranger if its first frame has overtaken
-/// the last one of its predecessor.
+/// Returns whether the diagnosis of server 1 may lack a cause. That happens if the first frame of a
+/// misconfigured process has overtaken the last frame of its predecessor, because server 1 then
+/// cannot tell that process from a stranger.
 fn may_lack_cause(world: &mut World) -> bool {
     let Some(at) = world.newest(TWO) else { return false };
     let successor = world.processes[at].id;
@@ -217,7 +218,7 @@ fn each_trouble_is_named_although_a_stranger_uses_a_pid() {
     });
 }
 
-/// The pause may begin before server 1 has noticed the trouble, or long after.
+/// The suspension of server 1 may begin before that server has noticed the trouble, or long after.
 #[test]
 fn a_pause_erases_no_cause() {
     with_quiet_servers(|world| {
@@ -277,7 +278,8 @@ fn a_peer_that_never_answered_and_gave_up_is_explained_until_its_url_changes() {
     });
 }
 
-/// `ask` reads the diagnosis as soon as the first frame of the new process has arrived.
+/// The early diagnosis matters because `ask` reads it as soon as the first frame of the new process
+/// has arrived.
 #[test]
 fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
     fn start_unreachable(world: &mut World, expected: &str) {
@@ -302,8 +304,8 @@ fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
     });
 }
 
-/// Server 2 is still heard when its `OneWay` is due, but has been silent for long when the pause
-/// of server 1 lets it emit the event. `PeerStates` checks the event.
+/// Server 1 still hears server 2 when the `OneWay` event is due. But server 1 is suspended, and can
+/// emit the event only after server 2 has long been silent. `PeerStates` checks the event.
 #[test]
 fn a_short_pause_may_delay_a_one_way_event() {
     run_seeds(seeds(), |seed| {
@@ -320,7 +322,8 @@ fn a_short_pause_may_delay_a_one_way_event() {
     });
 }
 
-/// Ends server 2, and checks that server 1 comes to try it only every ten seconds.
+/// Ends server 2, and checks that server 1 eventually tries to connect to it only every ten
+/// seconds.
 fn end_for_long(world: &mut World) {
     let minute = Duration::from_secs(60);
     let refusals =

@@ -110,8 +110,8 @@ fn a_peer_that_keeps_restarting_without_hearing_this_server_is_lost() {
     });
 }
 
-/// Server 1 is not scheduled for a moment, so it learns in one step that a process has received
-/// messages and has closed its inbox.
+/// Server 1 is suspended for a moment, so it learns in one step that a process of server 2 has
+/// received messages and has closed its inbox.
 #[test]
 fn an_ending_waits_for_a_peer_whose_processes_each_take_only_the_first_messages() {
     with_quiet_servers_of(with_an_inbox_for_one_message, |world| {
@@ -220,7 +220,8 @@ fn a_peer_that_is_removed_and_added_again_has_still_finished() {
     });
 }
 
-/// The link remembers the peer's last process, which must not pass for one that has just come back.
+/// After the removal, the link still remembers the peer's last process. It must not mistake that
+/// process for one that has just come back.
 #[test]
 fn a_stopped_peer_that_is_removed_and_added_again_gets_the_linger_time_only_once() {
     with_quiet_servers(|world| {
@@ -236,7 +237,9 @@ fn a_stopped_peer_that_is_removed_and_added_again_gets_the_linger_time_only_once
     });
 }
 
-/// Server 1 rejects the frames in which server 2 revokes its removal, and ends before the next one.
+/// Server 2 adds server 1 again, but server 1 rejects the frames that say so, because it has
+/// removed server 2 meanwhile. Server 1 then adds server 2, and begins to end before the next frame
+/// arrives.
 #[test]
 fn servers_that_have_removed_and_added_each_other_deliver_again() {
     run_seeds(seeds() / 5, |seed| {

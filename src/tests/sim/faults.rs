@@ -48,7 +48,7 @@ pub(super) enum Fault {
     Misconfigure,
     /// A server of another cluster sends heartbeats for a while, with a pid of this cluster.
     Stranger,
-    /// The server ends in any way while a peer holds it up, and is paused during that wait.
+    /// The server ends in any way while a peer holds it up, and is suspended during that wait.
     PausedEnding,
     /// For a while, each process of a server fails soon after its start, and is slow to exit,
     /// because it cannot reach a peer.

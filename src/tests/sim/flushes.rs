@@ -112,7 +112,8 @@ fn block_outbox_for(world: &mut World, time: Duration) {
 #[test]
 fn a_flush_asks_for_the_acknowledgement_of_a_message_that_had_to_wait() {
     with_new_sender(|world| {
-        // A link asks by itself once per heartbeat interval, which this message uses up.
+        // Even without a flush, a link requests an acknowledgement once per heartbeat interval.
+        // This message uses up that request, so that the flush has to make its own.
         send(world, TWO, 1);
         world.run_for(HEARTBEAT / 10);
         let entered = world.process(TWO).app.entered();
@@ -219,7 +220,8 @@ fn a_flush_outlasts_a_long_outage() {
     });
 }
 
-/// On a slow link, a frame for each call would delay the messages that the calls wait for.
+/// If each flush sent a frame to request an acknowledgement, those frames would delay the awaited
+/// messages on a slow link.
 #[test]
 fn polling_with_flushes_asks_the_peer_only_once() {
     with_new_sender(|world| {

@@ -24,7 +24,7 @@ const ONE: Pid = Pid::new(1);
 
 const INBOX_CAPACITY: usize = 4;
 
-/// This exceeds all other limits, so it cannot hide a wait that is too long.
+/// The timeout of a drain. It exceeds all other limits, so it cannot hide a wait that is too long.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(13);
 
 /// The time that frames and threads need.
@@ -88,7 +88,8 @@ impl Case {
             Ending::Panic => Some(LINGER),
             _ if self.drains && lacks_ordinary && is_heard => Some(DRAIN_TIMEOUT),
             _ if self.drains && lacks_ordinary => Some(detection_time + LINGER),
-            // The drain goes on for a heartbeat, and only then is the last acknowledgement due.
+            // The drain first waits one heartbeat interval for the deaf peer. Only then does the
+            // wait begin for that peer to confirm the last acknowledgement of server 1.
             Ending::Drop | Ending::Shutdown if self.drains && self.trouble == Trouble::Deaf => {
                 Some(HEARTBEAT + LINGER)
             }
@@ -162,7 +163,7 @@ impl Trouble {
         if self == Self::ShortLived {
             world.run_for(HEARTBEAT / 5);
         } else if world.rng.bool() {
-            // With a greeting for peers that are away, the process takes seconds to end.
+            // A message for peers that are away makes the process take seconds to end.
             world.send(peer, message());
         }
         let ending = pick(&mut world.rng, &[Ending::Drop, Ending::Panic]);

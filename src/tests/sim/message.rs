@@ -24,7 +24,7 @@ impl Record {
 
     pub(super) fn of(envelope: &Envelope) -> Self {
         let mut msg = &envelope.msg[..];
-        // The first byte can mark a declined question.
+        // Ignore the first byte, because `declining` overwrites it to mark an answer as a decline.
         let record = Self { writer: msg.get_u64() << 8 >> 8, serial: msg.get_u64() };
         let id = envelope.msg_id;
         let other = envelope.is_question() || is_answer(envelope) || is_forwarded(envelope);
@@ -80,7 +80,8 @@ impl QuestionId {
     }
 }
 
-/// Replaces the asker in a forwarded question, which no longer counts as a question.
+/// The `asker` in a message that has the layout of a question, but is an ordinary message: a
+/// forwarded question, or a service's piece of work.
 const NO_ASKER: u64 = u64::MAX;
 
 /// Forwards a question to a peer, as an ordinary message with this length in bytes.
@@ -103,7 +104,8 @@ pub(super) fn is_answer(envelope: &Envelope) -> bool {
     envelope.role == Role::ANSWER || envelope.role.answers()
 }
 
-/// Turns the message of an answer into one that declines the question, and still has its record.
+/// Turns the message of an answer into a decline of the question. Only the first byte changes, so
+/// the audit can still read the `Record`.
 pub(super) fn declining(answer: &[u8]) -> Bytes {
     [&refusal::DECLINED, &answer[1..]].concat().into()
 }
@@ -163,7 +165,8 @@ pub(super) fn draw(
         None => rng.usize(lengths),
     };
     let envelope = Envelope { to, ..Envelope::broadcast(record.fill(bytes)) };
-    // Batches leave out repeated and consecutive ids. Both these and other ids are used.
+    // A batch encodes repeated and consecutive message ids more compactly than others. Mix the
+    // default id with the serial number, so that all of these encodings occur.
     if chunk.is_none() && rng.bool() { envelope.with_id(record.serial as i64) } else { envelope }
 }
 
@@ -172,14 +175,16 @@ pub(super) fn of_length(bytes: usize, to: Pid, record: Record) -> Envelope {
     Envelope::to(to, record.fill(bytes))
 }
 
-/// Whether a message is not mixed with another one: all bytes after the record are equal.
+/// Whether a message contains no bytes of another message: all bytes after its `Record` must be
+/// equal. Questions, forwarded or not, have another layout and always pass.
 pub(super) fn is_intact(envelope: &Envelope) -> bool {
     let is_other = envelope.is_question() || is_forwarded(envelope);
     let rest = &envelope.msg[Record::LEN..];
     is_other || rest.iter().all(|byte| *byte == rest[0])
 }
 
-/// Gives an envelope that found no space a new record.
+/// Replaces the `Record` of an envelope, so that the application can retry it after it found the
+/// outbox full.
 pub(super) fn renumbered(mut envelope: Envelope, record: Record) -> Envelope {
     let mut body = record.write(envelope.msg.len());
     body.put(&envelope.msg[Record::LEN..]);

@@ -15,7 +15,7 @@ pub(super) enum Mistake {
     Key,
 }
 
-/// Where the url that a process has for a peer leads.
+/// The destination of the url that a process has configured for a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Url {
     Right,
@@ -23,7 +23,8 @@ pub(super) enum Url {
     OwnAddress,
 }
 
-/// A server of another cluster that has the address of one of ours, and sends heartbeats there.
+/// A server of another cluster whose configuration lists the address of one of our servers, the
+/// *victim*. The stranger sends its heartbeats there.
 pub(super) struct Stranger {
     pub(super) victim: Pid,
     header: Header,

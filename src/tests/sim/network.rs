@@ -33,7 +33,7 @@ pub(super) struct SimNetwork {
     listeners: BTreeMap<Pid, Option<Mistake>>,
 }
 
-/// What an attempt to connect meets.
+/// The result of an attempt to connect.
 #[derive(Clone, Copy)]
 pub(super) enum Answer {
     Listener(Option<Mistake>),
@@ -45,7 +45,7 @@ pub(super) enum Answer {
 #[derive(Clone, Copy)]
 struct Outage {
     since: Time,
-    /// `None` while it lasts.
+    /// When a server began to listen again. `None` while the outage lasts.
     until: Option<Time>,
 }
 
@@ -179,8 +179,8 @@ impl SimNetwork {
         self.network.line(route).faults.refuses = refuses;
     }
 
-    /// Whether this address was without a listener for the grace period, now or in the last such
-    /// period. A firewall has the same effect.
+    /// Whether connections to this server have been refused for at least `RECONNECT_GRACE`, in its
+    /// current or most recent outage. Also `true` while a firewall refuses connections to it.
     pub(super) fn is_refusing(&mut self, pid: Pid, now: Time) -> bool {
         for from in (1..=self.servers).map(Pid::new) {
             if self.network.line(Route { from, to: pid }).faults.refuses {

@@ -1,8 +1,8 @@
 //! Tests finite programs: each delivers everything, or some server says that it did not.
 //!
-//! Each process checks for itself that its report names every message that it did not deliver,
-//! and every peer whose messages its inbox lacks. The tests here add that all programs end, and
-//! that the reports are empty unless something has really gone wrong.
+//! Each process checks that its own report names every message that it did not deliver, and every
+//! peer whose messages it did not all receive. In addition, the tests here check that all programs
+//! end, and that the reports are empty unless something has really gone wrong.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::transport::memory::network::Route;
 /// The most messages that a program sends of its own.
 const MAX_MESSAGES: usize = 12;
 
-/// The faults that the surroundings can do to a program.
+/// The faults that can hit a program from outside.
 const FAULTS: [Fault; 10] = [
     Fault::PartitionOneWay,
     Fault::Partition,
@@ -49,8 +49,8 @@ enum Shape {
     Pipeline,
 }
 
-/// Gives each server a program that ends in one of these ways, and takes up to `slowness` for each
-/// message that it reads.
+/// Gives each server a program. The program ends its server with one of `endings`, and takes up to
+/// `slowness` for each message that it reads.
 fn install_programs(world: &mut World, endings: &[Ending], slowness: Duration) {
     let shapes = [Shape::AllToAll, Shape::FanIn, Shape::FanOut, Shape::Pipeline];
     let shape = pick(&mut world.rng, &shapes);
@@ -96,7 +96,7 @@ fn assert_nothing_lost(world: &World) {
     world.audit.check_all_delivered();
 }
 
-/// Any network, and the faults that a program does not cause itself.
+/// Keeps the plan's random network, and draws some of the `FAULTS` that hit a program from outside.
 #[expect(clippy::needless_pass_by_value, reason = "`World::new` expects this signature")]
 fn with_any_faults(plan: Plan, rng: &mut Rng) -> Plan {
     let faults = FAULTS.into_iter().filter(|_| rng.u32(..3) == 0).collect();
@@ -125,17 +125,20 @@ fn without_faults(plan: Plan, rng: &mut Rng) -> Plan {
 /// Faults from which the servers recover before anyone is lost.
 fn with_short_faults(plan: Plan, rng: &mut Rng) -> Plan {
     let plan = Plan { loss: plan.loss.min(2), detours: plan.detours, ..without_faults(plan, rng) };
-    // Detours in both directions can add up to a peer timeout without a confirmation. That is an
-    // outage, in which an outbox that does not wait rightly returns messages.
+    // If frames are overtaken in both directions, their delays can add up to a whole peer timeout
+    // without a confirmation. That counts as an outage, in which an outbox rightly returns messages
+    // unless it uses `OnOutage::Wait`.
     let on_outage = if plan.detours > 0 { Some(OnOutage::Wait) } else { plan.on_outage };
-    // Such an outbox also returns messages once the peer is absent, after 5 s. After 10 s the peer is
-    // lost, and a late start must leave time for a cut of 2 s and the next heartbeat.
+    // Limit how late a server starts. Without `OnOutage::Wait`, an outbox returns messages once the
+    // peer is absent, after 5 s. With it, the limit is that the peer is lost after 10 s. A late
+    // start must also leave time for a cut of 2 s and the next heartbeat.
     let waits = on_outage == Some(OnOutage::Wait);
     let longest_fault = Duration::from_secs(if waits { 6 } else { 3 });
     Plan { faults: vec![Fault::StopReading], longest_fault, on_outage, ..plan }
 }
 
-/// Only the number of messages limits the inboxes, so each one that is read makes space for another.
+/// Makes the windows so large that only the number of messages limits an inbox. Reading one message
+/// then always makes space for another.
 fn with_large_windows(plan: Plan, rng: &mut Rng) -> Plan {
     Plan { servers: 2, window: Some(60_000), ..without_faults(plan, rng) }
 }
@@ -181,13 +184,15 @@ fn programs_end_under_any_faults_and_report_what_they_did_not_deliver() {
 fn finish_succeeds_despite_slow_readers_late_starts_and_a_lost_goodbye() {
     run_seeds(seeds(), |seed| {
         let mut world = World::new(seed, with_short_faults);
-        // A reader can take longer than the linger time for one message, but that costs many turns.
+        // Only a few seeds get a reader that can take longer than the linger time for one message,
+        // because simulating it takes many turns.
         let slowness = if seed % 20 == 0 { LINGER * 2 } else { HEARTBEAT / 2 };
         install_programs(&mut world, &[Ending::Finish], slowness);
         lose_a_goodbye(&mut world, HEARTBEAT * 2);
         world.run_with_faults();
         run_to_the_end(&mut world);
-        // A server with nothing but a goodbye for a late peer does not wait for it.
+        // A server does not wait for a late peer if it has only a goodbye for that peer. So require
+        // that nothing is lost only if each server has heard from all of its peers.
         let peers = world.plan.servers as usize - 1;
         if world.audit.endings.ended.values().all(|ended| ended.receivers.len() == peers) {
             assert_nothing_lost(&world);
@@ -206,9 +211,9 @@ fn a_dropped_server_delivers_everything_to_a_reader_that_makes_progress() {
     });
 }
 
-/// Returns whether `peer` may count a server as lost, although each of its restarts was quick. A
-/// process does not bring the server back if it is stopped again before it has greeted the peer or
-/// received a message from it.
+/// Returns whether `peer` may count the server `pid` as lost, although each restart of that server
+/// was quick. A new process ends the server's absence only if it runs long enough to make contact
+/// with `peer`, or receives a message from `peer`, before it is stopped again.
 fn was_away_for_the_linger_time(world: &World, pid: Pid, peer: Pid) -> bool {
     let three_round_trips = world.plan.delay * 6;
     let mut processes = world.audit.endings.ended.values().filter(|ended| ended.pid == pid);
@@ -234,10 +239,11 @@ fn finish_succeeds_despite_clean_restarts() {
         run_to_the_end(&mut world);
 
         let ended = &world.audit.endings.ended;
-        // Such a shutdown loses what the peers had not acknowledged.
+        // A shutdown that reports losses has given up messages that its peers had not acknowledged.
         let is_cut_short =
             |stopped: &Ended| stopped.ending == Ending::Shutdown && !stopped.losses.is_empty();
-        // A server that has restarted does not hear the peers that ended before.
+        // A server that has finished may never have heard the last process of a peer, because a
+        // restarted process does not hear the servers that ended before it started.
         let has_missed_a_restart = |finished: &Ended| {
             let mut others = ended.iter().filter(|(_, other)| other.pid != finished.pid);
             let is_later = |(id, other): (_, &Ended)| {

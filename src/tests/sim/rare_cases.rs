@@ -189,7 +189,8 @@ fn after_closing_and_removal(seed: u64) -> World {
     world.network.set_loss(0.5);
     world.processes[peer].change(ONE, Change::Remove(NEVER), world.now);
     world.expect_within(HEARTBEAT, |world| !world.processes[peer].lists(ONE));
-    // No later frame may arrive, because the server adds its peer again at once.
+    // Lose all later frames, because in a healed world server 2 adds server 1 again at once, and
+    // its frames would say so.
     world.network.set_loss(1.0);
     world.run_for(HEARTBEAT / 10);
     world
@@ -233,8 +234,9 @@ fn questions_may_overtake_one_that_a_removal_has_withdrawn() {
     }
 }
 
-/// Returns a healed world in which server 2 has dropped the answers to all questions that may be in
-/// flight, without a goodbye. Those calls have this timeout, and one more call waits behind them.
+/// Returns a healed world in which server 2 has removed server 1 unnoticed, and so has dropped its
+/// answers to the maximum number of questions in flight. Those calls have this `timeout`, and one
+/// more call waits behind them.
 fn after_an_unnoticed_removal(timeout: Duration) -> World {
     let mut world = connected(askers);
     world.network.cut(Route { from: TWO, to: ONE }, NEVER);

@@ -31,7 +31,8 @@ use crate::transport::Outlet;
 use crate::transport::memory::network::{ConnectionId, Ends, Network, Route};
 use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet, Owner, Sent};
 
-/// The limits of a real server, except that a message becomes too large at less cost.
+/// The limits of a real server, but with a lower `max_message`, so that a test needs less memory to
+/// send a message that is too large.
 pub(super) const LIMITS: Limits = Limits {
     window: 8 << 20,
     min_window: MIN_WINDOW,
@@ -59,14 +60,16 @@ pub(super) struct Server {
     pub(super) pace: Duration,
     /// When the application can take the next envelope.
     pub(super) busy_until: Time,
-    /// The flow in which the reader makes a call for each envelope, if it does that.
+    /// If the reader makes a call for each envelope that it reads, the index of the overload test's
+    /// flow that makes those calls.
     pub(super) handler_calls: Option<usize>,
-    /// Whether the reader waits for the answer to such a call.
+    /// Whether the reader is waiting for the answer to a call of the `handler_calls` flow.
     pub(super) is_asking: bool,
     /// How many envelopes the application has taken.
     pub(super) taken: usize,
     pub(super) mailbox: Mailbox,
-    /// `None` once the application has dropped its outboxes, of which this counts as one.
+    /// `None` once the application has dropped its outboxes, because an `Asker` counts as an
+    /// outbox.
     pub(super) asker: Option<Asker>,
     pub(super) events: Receiver<Event>,
     /// Whether the process is dead, or has ended.
@@ -170,7 +173,8 @@ impl Server {
         network.stop_listening(&self.shared.options.own.to_string());
     }
 
-    /// Sends the last frames of a server whose ending is over. Returns what its application learns.
+    /// Sends the last frames of a server whose ending is over. Returns its final report, error and
+    /// warning.
     pub(super) fn conclude(
         mut self,
         ending: Ending,
@@ -254,7 +258,8 @@ impl Server {
             }
         };
         self.input_due = self.input_wait.timeout.map_or(NEVER, |timeout| now + timeout);
-        // Only the audit of a `World` needs this record, which would keep all answers alive.
+        // Discard the test-only logs of questions and answers. Only the audit of a `World` reads
+        // them, and here they would keep all answers in memory.
         self.shared.questions.lock().take_passed();
         self.shared.answering.take_expired();
     }

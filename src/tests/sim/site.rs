@@ -33,9 +33,9 @@ pub(super) struct Site {
     adjust: fn(&mut ServerOptions),
     network: Network,
     running: BTreeMap<Pid, Running>,
-    /// What the last process of each server has learned as it ended.
+    /// The final report, error and warning of the last process of each server that has ended.
     conclusions: BTreeMap<Pid, Conclusion>,
-    /// Why the stop of each server has given up.
+    /// For each server whose stop as a service has given up, the cause that its watchdog named.
     pub(super) causes: BTreeMap<Pid, Cause>,
     processes: u64,
 }
@@ -137,7 +137,8 @@ impl Site {
         self.server(pid).end(ending);
     }
 
-    /// Runs the programs until the server has ended, and returns what its application learns.
+    /// Runs the servers and `programs` until the server `pid` has ended. Returns its final report,
+    /// error and warning.
     pub(super) fn await_end(
         &mut self,
         pid: Pid,
@@ -200,7 +201,8 @@ impl Site {
 }
 
 impl Running {
-    /// Returns the cause if the stop gives up now.
+    /// Polls the supervisor, if the server is stopping as a service. Returns the cause if the
+    /// watchdog gives up now.
     fn supervise(&mut self, now: Time) -> Option<Cause> {
         let unhandled = self.server.mailbox.inbox.len();
         let work = Work { unhandled, has_ended: self.ending.is_some(), ..Work::default() };

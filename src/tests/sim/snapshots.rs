@@ -1,4 +1,5 @@
-//! Tests that a snapshot does not starve the small messages beside it.
+//! Tests that a bulk transfer, such as that of a Raft snapshot, does not starve the small messages
+//! beside it.
 //!
 //! The servers run without a [`World`](super::world::World), so that windows, frames and messages
 //! have their real sizes.

@@ -17,7 +17,8 @@ pub(super) struct Supervisor {
     watchdog: Watchdog,
     requests: Sender<Request>,
     asked_at: Time,
-    /// The step that the server was last told of, until it has replied.
+    /// The open `Request::Watch`, if any: the time step that it reported, and the channel on which
+    /// the output thread will reply.
     pending: Option<(Duration, Receiver<Waits>)>,
 }
 
@@ -35,7 +36,9 @@ impl Supervisor {
         if self.pending.is_some() { NEVER } else { self.asked_at + STEP }
     }
 
-    /// If the watchdog gives up, limits the drain, and returns the cause and the remaining time.
+    /// Asks the output thread which peers it waits for, and passes the reply to the watchdog. If
+    /// the watchdog gives up, sets a deadline for the drain, and returns the cause and the time
+    /// until that deadline.
     pub(super) fn poll(&mut self, work: Work, now: Time) -> Option<(Cause, Duration)> {
         if now >= self.due() {
             let step = (now - self.asked_at).min(STEP * 2);
