@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::link::frame;
-use crate::link::wire::{self, Envelopes};
+use crate::link::wire::{self, EnvelopeIter};
 use crate::message::Envelope;
 use crate::transport::tls::protocol::framing::Deframer;
 
@@ -41,7 +41,7 @@ impl Frame {
     /// Returns the envelopes in the frame.
     pub fn envelopes(self) -> impl Iterator<Item = Envelope> {
         let header = self.0.header;
-        Envelopes::received(self.0.payload, header.from, header.incarnation, header.to)
+        EnvelopeIter::received(self.0.payload, header.from, header.incarnation, header.to)
     }
 }
 

@@ -153,8 +153,8 @@ use crate::config::Config;
 use crate::id::Pid;
 use crate::server::{Builder, Mailbox, Server, StartError};
 use crate::time::Time;
-use crate::transport::memory::driver::Driver;
-use crate::transport::memory::network::{self, Faults, Route};
+use crate::transport::memory::driver::NetworkDriver;
+use crate::transport::memory::network::{self, LineFaults, NetworkRoute};
 
 /// A simulated network for tests. See the [module documentation](self).
 ///
@@ -164,7 +164,7 @@ use crate::transport::memory::network::{self, Faults, Route};
 #[derive(Clone)]
 pub struct Network {
     seed: u64,
-    driver: Driver,
+    driver: NetworkDriver,
 }
 
 impl Network {
@@ -173,7 +173,7 @@ impl Network {
     #[expect(clippy::print_stderr, reason = "a failed test should show its seed")]
     pub fn new(seed: u64) -> Self {
         eprintln!("a network with seed {seed}");
-        Self { seed, driver: Driver::start(seed) }
+        Self { seed, driver: NetworkDriver::start(seed) }
     }
 
     /// Returns the seed.
@@ -211,7 +211,7 @@ impl Network {
 
     /// Cuts the link from one server to another, but not the way back.
     pub fn cut_one_way(&self, from: Pid, to: Pid) {
-        self.change(&[Route { from, to }], |faults| faults.cut_until = Time::NEVER);
+        self.change(&[NetworkRoute { from, to }], |faults| faults.cut_until = Time::NEVER);
     }
 
     /// Breaks the connections between two servers in both directions. About half of the frames in
@@ -238,10 +238,10 @@ impl Network {
     /// Ends all faults. The servers connect again within about a second. Frames that would take
     /// another 20 ms or more to arrive are dropped, so that none turns up long after the faults.
     pub fn heal(&self) {
-        self.driver.with(network::Network::heal);
+        self.driver.with(network::SimulatedNetwork::heal);
     }
 
-    fn change(&self, routes: &[Route], change: impl Fn(&mut Faults)) {
+    fn change(&self, routes: &[NetworkRoute], change: impl Fn(&mut LineFaults)) {
         self.driver.with(|network, _| {
             for route in routes {
                 change(&mut network.line(*route).faults);
@@ -266,6 +266,6 @@ impl fmt::Debug for Network {
     }
 }
 
-fn both_ways(a: Pid, b: Pid) -> [Route; 2] {
-    [Route { from: a, to: b }, Route { from: b, to: a }]
+fn both_ways(a: Pid, b: Pid) -> [NetworkRoute; 2] {
+    [NetworkRoute { from: a, to: b }, NetworkRoute { from: b, to: a }]
 }

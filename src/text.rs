@@ -9,7 +9,7 @@ use std::iter;
 /// control a terminal, or reorder the text around it. Uses escapes such as `\n` and `\u{2028}`.
 pub fn escaped(value: impl Display) -> impl Display {
     let escape: Escape = |character, output| character.escape_default().fmt(output);
-    fmt::from_fn(move |output| write!(Escaper { output, escape }, "{value}"))
+    fmt::from_fn(move |output| write!(EscapingWriter { output, escape }, "{value}"))
 }
 
 /// Works like [`escaped`], but for compact JSON, with escapes such as `\u2028`. The JSON keeps its
@@ -17,19 +17,19 @@ pub fn escaped(value: impl Display) -> impl Display {
 /// U+10000, so four hexadecimal digits suffice.
 pub fn escaped_json(value: impl Display) -> impl Display {
     let escape: Escape = |character, output| write!(output, "\\u{:04x}", u32::from(character));
-    fmt::from_fn(move |output| write!(Escaper { output, escape }, "{value}"))
+    fmt::from_fn(move |output| write!(EscapingWriter { output, escape }, "{value}"))
 }
 
 type Escape = fn(char, &mut Formatter<'_>) -> fmt::Result;
 
 /// A writer that escapes text as it passes through to `output`, so that a large message need not be
 /// copied first.
-struct Escaper<'a, 'b> {
+struct EscapingWriter<'a, 'b> {
     output: &'a mut Formatter<'b>,
     escape: Escape,
 }
 
-impl Write for Escaper<'_, '_> {
+impl Write for EscapingWriter<'_, '_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let mut written = 0;
         for (position, character) in text.char_indices() {

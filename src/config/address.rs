@@ -11,21 +11,21 @@ use crate::endpoint::{Endpoint, Host};
 const MAX_PATH_BYTES: usize = 107;
 
 /// The address of a server. Two spellings of the same address yield the same `endpoint`.
-pub(super) struct Address {
+pub(super) struct ParsedUrl {
     pub(super) endpoint: Endpoint,
     /// The configured port, if it is above 65535. Such a port is taken modulo 65536, as in libzmq.
-    pub(super) wrapped: Option<Port>,
+    pub(super) wrapped: Option<ParsedPort>,
 }
 
 /// The port of a url.
-pub(super) struct Port {
+pub(super) struct ParsedPort {
     /// The port as it is written.
     pub(super) listed: u64,
     /// The port modulo 65536, as libzmq uses it.
     pub(super) port: u16,
 }
 
-impl FromStr for Address {
+impl FromStr for ParsedUrl {
     type Err = UrlError;
 
     fn from_str(text: &str) -> Result<Self, UrlError> {
@@ -85,11 +85,11 @@ pub(super) enum UrlError {
     PathTooLong { length: usize },
 }
 
-fn tcp(authority: &str) -> Result<Address, UrlError> {
+fn tcp(authority: &str) -> Result<ParsedUrl, UrlError> {
     let (host, port) = split_port(authority)?;
-    let Port { listed, port } = wrap_port(port)?;
-    let wrapped = (listed != u64::from(port)).then_some(Port { listed, port });
-    Ok(Address { endpoint: Endpoint::Tcp { host, port }, wrapped })
+    let ParsedPort { listed, port } = wrap_port(port)?;
+    let wrapped = (listed != u64::from(port)).then_some(ParsedPort { listed, port });
+    Ok(ParsedUrl { endpoint: Endpoint::Tcp { host, port }, wrapped })
 }
 
 /// Returns the normalized host, and the port as text, which is not checked.
@@ -106,7 +106,7 @@ fn split_port(authority: &str) -> Result<(Host, &str), UrlError> {
     Ok((name_or_ipv4_host(host)?, port))
 }
 
-fn wrap_port(text: &str) -> Result<Port, UrlError> {
+fn wrap_port(text: &str) -> Result<ParsedPort, UrlError> {
     let invalid = || UrlError::InvalidPort { port: text.to_owned() };
     if text.is_empty() {
         return Err(UrlError::NoPort);
@@ -123,7 +123,7 @@ fn wrap_port(text: &str) -> Result<Port, UrlError> {
     if port == 0 {
         return Err(UrlError::PortWrapsToZero { port: listed });
     }
-    Ok(Port { listed, port })
+    Ok(ParsedPort { listed, port })
 }
 
 fn ipv6_host(text: &str) -> Result<Host, UrlError> {
@@ -180,7 +180,7 @@ fn is_name(text: &str) -> bool {
     text.split('.').all(is_label)
 }
 
-fn ipc(path: &str) -> Result<Address, UrlError> {
+fn ipc(path: &str) -> Result<ParsedUrl, UrlError> {
     if !path.starts_with('/') {
         return Err(UrlError::PathNotAbsolute);
     }
@@ -196,5 +196,5 @@ fn ipc(path: &str) -> Result<Address, UrlError> {
     if length > MAX_PATH_BYTES {
         return Err(UrlError::PathTooLong { length });
     }
-    Ok(Address { endpoint: Endpoint::Ipc { path: path.display().to_string() }, wrapped: None })
+    Ok(ParsedUrl { endpoint: Endpoint::Ipc { path: path.display().to_string() }, wrapped: None })
 }

@@ -50,9 +50,9 @@ impl ConfigError {
 }
 
 /// A place in a configuration, such as `config.json, server 3 (pid 7)`.
-pub(super) struct Place(String);
+pub(super) struct ConfigLocation(String);
 
-impl Place {
+impl ConfigLocation {
     pub(super) fn file(path: &Path) -> Self {
         Self(path.display().to_string())
     }
@@ -80,7 +80,7 @@ impl Place {
     }
 }
 
-impl Display for Place {
+impl Display for ConfigLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::error::{ConfigError, Place};
+use super::error::{ConfigError, ConfigLocation};
 use crate::id::Pid;
 
 /// Splits a JSON object into its fields, in the order of `known`.
@@ -17,14 +17,14 @@ use crate::id::Pid;
 pub(super) fn fields<'a, const N: usize>(
     json: &'a RawValue,
     known: &'static [&'static str; N],
-    place: &'a Place,
-) -> Result<[Field<'a>; N], ConfigError> {
+    location: &'a ConfigLocation,
+) -> Result<[JsonField<'a>; N], ConfigError> {
     let names = || format!("`{}`", known.join("`, `"));
     let Some(entries) = entries(json) else {
         let found = describe(json);
-        return Err(place.error(format!("must be an object with {}, not {found}", names())));
+        return Err(location.error(format!("must be an object with {}, not {found}", names())));
     };
-    let mut fields = known.map(|name| Field { name, place, value: None });
+    let mut fields = known.map(|name| JsonField { name, location, value: None });
     for (name, value) in entries {
         let Some(field) = fields.iter_mut().find(|field| field.name.eq_ignore_ascii_case(&name))
         else {
@@ -32,7 +32,7 @@ pub(super) fn fields<'a, const N: usize>(
             if known.contains(&"info") {
                 mistake.push_str(". If your application reads this field, move it into `info`");
             }
-            return Err(place.error(mistake));
+            return Err(location.error(mistake));
         };
         if field.value.is_some() {
             return Err(field.error("appears twice; remove one of them"));
@@ -44,13 +44,13 @@ pub(super) fn fields<'a, const N: usize>(
 
 /// A field of an object, which may be missing.
 #[derive(Clone, Copy)]
-pub(super) struct Field<'a> {
+pub(super) struct JsonField<'a> {
     name: &'static str,
-    place: &'a Place,
+    location: &'a ConfigLocation,
     value: Option<&'a RawValue>,
 }
 
-impl<'a> Field<'a> {
+impl<'a> JsonField<'a> {
     /// Parses a field that must be present. `wanted` describes the expected value in errors.
     pub(super) fn required<T: Deserialize<'a>>(
         self,
@@ -80,7 +80,7 @@ impl<'a> Field<'a> {
 
     /// Returns an error whose message names this field, followed by `mistake`, as in "is missing".
     pub(super) fn error(self, mistake: impl fmt::Display) -> ConfigError {
-        self.place.error(format!("field `{}` {mistake}", self.name))
+        self.location.error(format!("field `{}` {mistake}", self.name))
     }
 }
 

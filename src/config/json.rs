@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::error::{ConfigError, Place};
+use super::error::{ConfigError, ConfigLocation};
 
 /// The maximum size of a configuration file. The limit also ends the read of an endless device such
 /// as `/dev/zero`.
@@ -23,29 +23,34 @@ const MISTAKES: [(&[&str], &str); 4] = [
 ];
 
 /// Returns the text of a file.
-pub(super) fn read(path: &Path, place: &Place) -> Result<String, ConfigError> {
+pub(super) fn read(path: &Path, location: &ConfigLocation) -> Result<String, ConfigError> {
     let unreadable = |source| {
-        ConfigError::caused_by(source, format!("cannot read the configuration file {place}"))
+        ConfigError::caused_by(source, format!("cannot read the configuration file {location}"))
     };
     let file = File::open(path).map_err(unreadable)?;
     let mut bytes = Vec::new();
     file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
     if bytes.len() > MAX_FILE_BYTES {
         let limit = MAX_FILE_BYTES >> 20;
-        let message = format!("{place} is larger than {limit} MiB, the limit for a configuration");
+        let message =
+            format!("{location} is larger than {limit} MiB, the limit for a configuration");
         return Err(ConfigError::new(message));
     }
     String::from_utf8(bytes).map_err(|error| {
-        let message = format!("{place} is not UTF-8; save the configuration as UTF-8 text");
+        let message = format!("{location} is not UTF-8; save the configuration as UTF-8 text");
         ConfigError::caused_by(error.utf8_error(), message)
     })
 }
 
 /// Checks that the whole text is one valid JSON value, and returns that value in raw form.
-pub(super) fn parse<'a>(text: &'a str, place: &Place) -> Result<&'a RawValue, ConfigError> {
+pub(super) fn parse<'a>(
+    text: &'a str,
+    location: &ConfigLocation,
+) -> Result<&'a RawValue, ConfigError> {
     let text = text.trim_prefix('\u{feff}');
     if text.trim().is_empty() {
-        let message = format!("{place} is empty; it must be a JSON object with the field `object`");
+        let message =
+            format!("{location} is empty; it must be a JSON object with the field `object`");
         return Err(ConfigError::new(message));
     }
     // Parsing into a `RawValue` misses errors that only full decoding finds, such as half of a
@@ -53,17 +58,17 @@ pub(super) fn parse<'a>(text: &'a str, place: &Place) -> Result<&'a RawValue, Co
     // error in a field is a wrong type.
     serde_json::from_str::<Value>(text)
         .and_then(|_| serde_json::from_str(text))
-        .map_err(|error| explain(error, text, place))
+        .map_err(|error| explain(error, text, location))
 }
 
-fn explain(error: serde_json::Error, text: &str, place: &Place) -> ConfigError {
+fn explain(error: serde_json::Error, text: &str, location: &ConfigLocation) -> ConfigError {
     let line = error.line();
     let column = error.column();
     match advice_at(text, line, column) {
         Some(advice) if error.is_syntax() => {
-            ConfigError::new(format!("{place}, line {line} column {column}: {advice}"))
+            ConfigError::new(format!("{location}, line {line} column {column}: {advice}"))
         }
-        _ => ConfigError::caused_by(error, format!("{place} is not JSON")),
+        _ => ConfigError::caused_by(error, format!("{location} is not JSON")),
     }
 }
 

@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::error::ConfigError;
-use super::fields::Field;
+use super::fields::JsonField;
 use crate::endpoint::{Endpoint, Host};
 
 /// The expected value of the field `listen`, for error messages.
@@ -12,7 +12,7 @@ pub(crate) const WANTED: &str = "an address of the server's machine with a port,
                                  `10.0.0.1:4001`, `0.0.0.0:4001` or `*:4001`";
 
 /// Returns the address in the field, if the field is present.
-pub(super) fn from_field(field: Field<'_>) -> Result<Option<SocketAddr>, ConfigError> {
+pub(super) fn from_field(field: JsonField<'_>) -> Result<Option<SocketAddr>, ConfigError> {
     let Some(listen) = field.optional::<String>(WANTED)? else { return Ok(None) };
     match parse(&listen) {
         None => Err(field.error(format!("is {listen:?}; it must be {WANTED}"))),

@@ -9,18 +9,24 @@ use crate::tests::fixtures::{PEER, at};
 const TCP: &str = "tcp://db-2:4001";
 const UNIX: &str = "ipc:///run/db-2";
 
-const HEARD: &[Condition] = &[Condition::OneWay, Condition::Restarted, Condition::NewlyUp];
-const SILENT: &[Condition] = &[Condition::NeverAnswered, Condition::Down];
+const HEARD: &[PeerCondition] =
+    &[PeerCondition::OneWay, PeerCondition::Restarted, PeerCondition::NewlyUp];
+const SILENT: &[PeerCondition] = &[PeerCondition::NeverAnswered, PeerCondition::Down];
 
 /// Records `attempt` as the result of connecting to `url`, and asserts that the text of the
 /// diagnosis ends with `end` in each of the `conditions`.
 #[track_caller]
-fn check(url: &str, conditions: &[Condition], attempt: Result<(), ConnectionFailure>, end: &str) {
-    let mut clues = Clues::new();
-    clues.set_url(&Endpoint::parse(url));
-    clues.note_attempt(attempt, None, at(1));
+fn check(
+    url: &str,
+    conditions: &[PeerCondition],
+    attempt: Result<(), ConnectionFailure>,
+    end: &str,
+) {
+    let mut observations = Observations::new();
+    observations.set_url(&Endpoint::parse(url));
+    observations.note_attempt(attempt, None, at(1));
     for condition in conditions {
-        let text = clues.diagnose(PEER, *condition, None, at(1)).to_string();
+        let text = observations.diagnose(PEER, *condition, None, at(1)).to_string();
         assert!(text.ends_with(end), "{text:?} does not end with {end:?}");
     }
 }
@@ -28,9 +34,9 @@ fn check(url: &str, conditions: &[Condition], attempt: Result<(), ConnectionFail
 #[test]
 fn an_unfinished_first_attempt_suggests_a_slow_name_server_only_for_a_host_name() {
     let diagnose = |url: &Endpoint| {
-        let mut clues = Clues::new();
-        clues.set_url(url);
-        clues.diagnose(PEER, Condition::NeverAnswered, None, at(5_000)).to_string()
+        let mut observations = Observations::new();
+        observations.set_url(url);
+        observations.diagnose(PEER, PeerCondition::NeverAnswered, None, at(5_000)).to_string()
     };
     assert!(
         diagnose(&Endpoint::parse(TCP))
@@ -109,8 +115,8 @@ fn a_refusal_suggests_a_firewall_only_over_tcp() {
 
 #[test]
 fn silence_despite_a_connection_suggests_the_network_only_over_tcp() {
-    check(TCP, &[Condition::NeverAnswered], Ok(()), "or a firewall may block the way back");
-    check(UNIX, &[Condition::NeverAnswered], Ok(()), "or may have the wrong url for it");
-    check(TCP, &[Condition::OneWay], Ok(()), "or the network may lose large packets (MTU)");
-    check(UNIX, &[Condition::OneWay], Ok(()), "so another server may listen there");
+    check(TCP, &[PeerCondition::NeverAnswered], Ok(()), "or a firewall may block the way back");
+    check(UNIX, &[PeerCondition::NeverAnswered], Ok(()), "or may have the wrong url for it");
+    check(TCP, &[PeerCondition::OneWay], Ok(()), "or the network may lose large packets (MTU)");
+    check(UNIX, &[PeerCondition::OneWay], Ok(()), "so another server may listen there");
 }

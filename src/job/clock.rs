@@ -11,13 +11,13 @@ pub(super) const LONGEST_STEP: Duration = Duration::from_millis(500);
 /// A clock that stops while this server's process is suspended. A suspension must not count towards
 /// any timeout, because the server cannot hear its peers then, and they are often suspended too.
 #[derive(Debug, Default)]
-pub(super) struct Clock {
+pub(super) struct JobClock {
     /// The real time of the last reading.
     read_at: Time,
     now: Time,
 }
 
-impl Clock {
+impl JobClock {
     /// Advances the clock and returns its time, given `elapsed`, the real time since the start.
     ///
     /// Each call advances it by at most `LONGEST_STEP`, however long this server was suspended.

@@ -24,18 +24,18 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 #[derive(Clone, thiserror::Error)]
 #[error("{failure}")]
 pub struct JobError {
-    failure: Failure,
+    failure: JobFailure,
     /// The error that this server's closure returned, if any. `Error::source` does not return it,
     /// because the message already includes its text.
     closure_error: Option<Arc<dyn Error + Send + Sync>>,
 }
 
 impl JobError {
-    pub(super) fn new(failure: Failure) -> Self {
+    pub(super) fn new(failure: JobFailure) -> Self {
         Self { failure, closure_error: None }
     }
 
-    pub(super) fn with_closure_error(failure: Failure, error: BoxError) -> Self {
+    pub(super) fn with_closure_error(failure: JobFailure, error: BoxError) -> Self {
         Self { failure, closure_error: Some(error.into()) }
     }
 
@@ -72,13 +72,13 @@ impl JobError {
 
 /// A server, and what happened to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Failure {
+pub(super) struct JobFailure {
     pub(super) server: Pid,
     /// Completes a sentence that begins with "server 2".
     reason: String,
 }
 
-impl Failure {
+impl JobFailure {
     pub(super) fn new(server: Pid, reason: impl Into<String>) -> Self {
         Self { server, reason: reason.into() }
     }
@@ -102,7 +102,7 @@ impl Failure {
     }
 }
 
-impl Display for Failure {
+impl Display for JobFailure {
     /// Escapes control characters, because the reason may come from the network.
     ///
     /// Writes the message in one piece. Standard error has no buffer, and the servers of a job fail
@@ -130,7 +130,7 @@ mod tests {
             }
         }
 
-        let error = JobError::new(Failure::new(Pid::new(2), "failed:\ndisk full"));
+        let error = JobError::new(JobFailure::new(Pid::new(2), "failed:\ndisk full"));
         let mut pieces = Pieces(Vec::new());
         write!(pieces, "{error}{error:?}").unwrap();
         assert_eq!(pieces.0, [r"server 2 failed:\ndisk full"; 2]);

@@ -1,6 +1,6 @@
 //! Simulates jobs in virtual time.
 //!
-//! Each simulated process runs the real [`Relay`](super::relay::Relay) with real channels. The
+//! Each simulated process runs the real [`JobRelay`](super::relay::JobRelay) with real channels. The
 //! application is a random [`closure`], and the servers are replaced by a [`network`] that gives
 //! the guarantees of `Server`. Every step checks the promises of `Job`, and that no source exceeds
 //! its credit. Every job has to end, and the [`scenario`] says which outcome is expected.

@@ -1,10 +1,10 @@
 //! Distinguishes a job's control messages from the application's messages.
 //!
-//! A [`Control`] message is sent as JSON, with the `msg_id` [`CONTROL`]. An application message may
+//! A [`ControlMessage`] message is sent as JSON, with the `msg_id` [`CONTROL`]. An application message may
 //! have the same id, and then gets the byte [`ESCAPE`] as a prefix. No JSON begins with that byte.
 
 use crate::id::Pid;
-use crate::job::status::Control;
+use crate::job::status::ControlMessage;
 use crate::message::Envelope;
 
 const CONTROL: i64 = i64::MIN;
@@ -13,7 +13,7 @@ const CONTROL: i64 = i64::MIN;
 /// this byte, so such a message cannot be mistaken for a control message.
 const ESCAPE: u8 = 0;
 
-pub(super) fn encode_control(to: Pid, control: &Control) -> serde_json::Result<Envelope> {
+pub(super) fn encode_control(to: Pid, control: &ControlMessage) -> serde_json::Result<Envelope> {
     Ok(Envelope::json(to, control)?.with_id(CONTROL))
 }
 
@@ -23,7 +23,7 @@ pub(super) fn is_control(envelope: &Envelope) -> bool {
 
 /// Decodes a control message. Returns `None` if the envelope contains an application message, or is
 /// malformed.
-pub(super) fn decode_control(envelope: &Envelope) -> Option<Control> {
+pub(super) fn decode_control(envelope: &Envelope) -> Option<ControlMessage> {
     if is_control(envelope) { envelope.parse_json().ok() } else { None }
 }
 

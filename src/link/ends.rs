@@ -5,7 +5,7 @@ use crate::link::frame::ClusterId;
 
 /// The two servers of a link, as this server sees them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Ends {
+pub(crate) struct LinkEnds {
     pub(crate) cluster: ClusterId,
     /// This server.
     pub(crate) own: Pid,

@@ -11,9 +11,9 @@
 ///
 /// The conversions run for every envelope, so they only shift and mask bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Role(u8);
+pub(crate) struct EnvelopeRole(u8);
 
-impl Role {
+impl EnvelopeRole {
     pub(crate) const MESSAGE: Self = Self(0);
     /// An [`Asker`](crate::Asker) waits for the answer to this envelope.
     pub(crate) const QUESTION: Self = Self(1 << 6);
@@ -68,9 +68,9 @@ impl Role {
 /// The delivery options of an envelope, `for_incarnation` and `or_return`. Each is one bit, at the
 /// same position as in the wire format (`link/wire/batch.rs`). A received envelope has neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Delivery(u8);
+pub(crate) struct DeliveryOptions(u8);
 
-impl Delivery {
+impl DeliveryOptions {
     /// [`Envelope::for_incarnation`](crate::Envelope::for_incarnation)
     pub(crate) const FOR_INCARNATION: Self = Self(1 << 3);
     /// [`Envelope::or_return`](crate::Envelope::or_return)

@@ -44,13 +44,13 @@ impl ServiceError {
 }
 
 /// Something that stops a service.
-pub(super) struct Failure {
+pub(super) struct ServiceFailure {
     /// Says who has failed, and why. It has no control characters, although it may quote a client.
     pub(super) text: String,
     pub(super) cause: Option<BoxError>,
 }
 
-impl Failure {
+impl ServiceFailure {
     pub(super) fn error(who: impl fmt::Display, error: BoxError) -> Self {
         let text = format!("{who} failed: {}", escaped(with_causes(&*error)));
         Self { text, cause: Some(error) }

@@ -2,7 +2,7 @@
 
 use crossbeam_channel::select;
 
-use crate::service::log::Throttle;
+use crate::service::log::LogThrottle;
 use crate::service::scope::Scope;
 use crate::service::tasks::Task;
 use crate::{BoxError, Event, ReturnReason};
@@ -14,9 +14,9 @@ pub(super) struct EventReader<'scope, 'env> {
     scope: Scope<'scope, 'env>,
     task: Task,
     handler: Option<EventHandler<'env>>,
-    losses: Throttle,
+    losses: LogThrottle,
     /// For the other events that concern single messages.
-    undelivered: Throttle,
+    undelivered: LogThrottle,
 }
 
 impl<'scope, 'env> EventReader<'scope, 'env> {
@@ -25,8 +25,8 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
         task: Task,
         handler: Option<EventHandler<'env>>,
     ) -> Self {
-        let losses = Throttle::default();
-        let undelivered = Throttle::default();
+        let losses = LogThrottle::default();
+        let undelivered = LogThrottle::default();
         Self { scope, task, handler, losses, undelivered }
     }
 

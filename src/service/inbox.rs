@@ -8,7 +8,7 @@ use crossbeam_channel::TryRecvError;
 use crate::sync::Mutex;
 use crate::{Asker, Envelope, Loss, Receiver, wait};
 
-pub(super) struct Inbox {
+pub(super) struct ServiceInbox {
     channel: Receiver<Envelope>,
     asker: Asker,
     /// The messages that a [sweep](Self::sweep) has left for the handlers: at most one inbox full.
@@ -21,7 +21,7 @@ pub(super) struct Inbox {
     pub(super) unread: Mutex<Vec<Envelope>>,
 }
 
-impl Inbox {
+impl ServiceInbox {
     pub(super) fn new(channel: Receiver<Envelope>, asker: Asker) -> Self {
         Self {
             channel,

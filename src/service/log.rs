@@ -8,7 +8,7 @@ use crate::sync::Mutex;
 use crate::text::{escaped, shortened};
 use crate::trace::{self, log, warn_loudly};
 
-/// How many lines a [`Throttle`] admits in each [`PERIOD`].
+/// How many lines a [`LogThrottle`] admits in each [`PERIOD`].
 const LINES_PER_PERIOD: u64 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 
@@ -17,25 +17,25 @@ const PERIOD: Duration = Duration::from_secs(60);
 const MAX_LINE: usize = 1_000;
 
 #[derive(Clone)]
-pub(super) struct Log {
+pub(super) struct ServiceLog {
     pid: Pid,
     /// Lets all threads of the service use the subscriber of the thread that runs it.
-    scope: trace::Scope,
+    log_context: trace::LogContext,
 }
 
-impl Log {
+impl ServiceLog {
     pub(super) fn new(pid: Pid) -> Self {
-        Self { pid, scope: trace::Scope::current() }
+        Self { pid, log_context: trace::LogContext::current() }
     }
 
     /// Logs a warning, which completes a sentence that begins with "server 2".
     pub(super) fn warn(&self, warning: &str) {
-        self.scope.within(|| warn_loudly(&format!("server {} {warning}", self.pid)));
+        self.log_context.within(|| warn_loudly(&format!("server {} {warning}", self.pid)));
     }
 
     /// Logs that the stop begins, or what it waits for.
     pub(super) fn stopping(&self, line: &str) {
-        self.scope.within(|| {
+        self.log_context.within(|| {
             log!(info, "server", "the service stops", pid = self.pid.as_u32(), state = line);
             self.print_without_subscriber(line);
         });
@@ -44,7 +44,7 @@ impl Log {
     /// Logs the line for an event. Its level is low, because the server itself tells a
     /// subscriber of each change.
     pub(super) fn event(&self, line: &str) {
-        self.scope.within(|| {
+        self.log_context.within(|| {
             log!(
                 debug,
                 "server",
@@ -67,16 +67,16 @@ impl Log {
 
 /// Limits one kind of line that any message can cause, so that no peer can flood the log.
 #[derive(Default)]
-pub(super) struct Throttle(Mutex<Period>);
+pub(super) struct LogThrottle(Mutex<ThrottlePeriod>);
 
 #[derive(Default)]
-struct Period {
+struct ThrottlePeriod {
     began: Option<Instant>,
     /// How many lines were offered since then.
     lines: u64,
 }
 
-impl Throttle {
+impl LogThrottle {
     /// Returns the text to log, or `None` if there were too many such lines.
     pub(super) fn admit(&self, line: impl Display) -> Option<String> {
         self.admit_at(Instant::now(), line)
@@ -87,7 +87,7 @@ impl Throttle {
         let mut left_out = 0;
         if period.began.is_none_or(|began| now.duration_since(began) >= PERIOD) {
             left_out = period.lines.saturating_sub(LINES_PER_PERIOD);
-            *period = Period { began: Some(now), lines: 0 };
+            *period = ThrottlePeriod { began: Some(now), lines: 0 };
         }
         period.lines += 1;
         if period.lines > LINES_PER_PERIOD {
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_flood_yields_ten_lines_per_minute_and_the_number_of_the_others() {
-        let throttle = Throttle::default();
+        let throttle = LogThrottle::default();
         let start = Instant::now();
         let lines: Vec<_> = (0..1_000).filter_map(|_| throttle.admit_at(start, "no")).collect();
         assert_eq!(lines[..9], ["no"; 9]);
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_line_is_cut_in_the_middle_and_cannot_forge_another() {
-        let throttle = Throttle::default();
+        let throttle = LogThrottle::default();
         let line = throttle.admit(format!("start {} end", "ä".repeat(1_000_000))).unwrap();
         assert!(line.starts_with("start ää") && line.ends_with("ää end"), "{line}");
         assert!(line.len() <= MAX_LINE);

@@ -4,10 +4,10 @@ use std::marker::PhantomData;
 use std::time::Duration;
 use std::{fmt, thread};
 
-use crate::service::error::Failure;
+use crate::service::error::ServiceFailure;
 use crate::service::serving;
-use crate::service::shared::Shared;
-use crate::service::spawner::{IdleThread, Spawner};
+use crate::service::shared::SharedServiceState;
+use crate::service::spawner::{IdleThread, ThreadSpawner};
 use crate::service::tasks::{Task, TaskKind};
 use crate::{
     Asker, BoxError, Config, Envelope, Flusher, Monitor, PeerChanges, Pid, Receiver,
@@ -73,13 +73,16 @@ pub struct Scope<'scope, 'env: 'scope> {
     pub monitor: &'scope Monitor,
     /// Waits until messages have arrived.
     pub flusher: &'scope Flusher,
-    pub(super) shared: &'scope Shared,
-    threads: &'scope dyn Spawner<'scope>,
+    pub(super) shared: &'scope SharedServiceState,
+    threads: &'scope dyn ThreadSpawner<'scope>,
     env: PhantomData<&'env mut &'env ()>,
 }
 
 impl<'scope> Scope<'scope, '_> {
-    pub(super) fn new(shared: &'scope Shared, threads: &'scope dyn Spawner<'scope>) -> Self {
+    pub(super) fn new(
+        shared: &'scope SharedServiceState,
+        threads: &'scope dyn ThreadSpawner<'scope>,
+    ) -> Self {
         Self {
             inbox: &shared.mailbox.inbox,
             outbox: &shared.mailbox.outbox,
@@ -164,7 +167,7 @@ impl<'scope> Scope<'scope, '_> {
             for _ in 1..threads {
                 match pool.start_thread("service-handler") {
                     Ok(thread) => thread.run(serve),
-                    Err(error) => self.shared.fail(Failure::error(task, error)),
+                    Err(error) => self.shared.fail(ServiceFailure::error(task, error)),
                 }
             }
             serve();
@@ -210,7 +213,7 @@ impl<'scope> Scope<'scope, '_> {
         let task = Task::of_caller(TaskKind::Thread);
         match self.threads.start_thread("service-thread") {
             Ok(thread) => self.run_task(thread, task, work),
-            Err(error) => self.shared.fail(Failure::error(task, error)),
+            Err(error) => self.shared.fail(ServiceFailure::error(task, error)),
         }
     }
 

@@ -4,40 +4,40 @@ use std::any::Any;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::Ordering;
 
-use crate::service::error::Failure;
-use crate::service::shared::Shared;
+use crate::service::error::ServiceFailure;
+use crate::service::shared::SharedServiceState;
 use crate::service::tasks::Task;
 use crate::text::with_causes;
 use crate::{BoxError, Envelope, Pid};
 
 /// Calls `handler` for each envelope, until the inbox ends.
 pub(super) fn run(
-    shared: &Shared,
+    shared: &SharedServiceState,
     task: Task,
     handler: impl FnMut(Envelope) -> Result<(), BoxError>,
 ) {
     let _running = shared.tasks.enter(task);
-    let mut serving = Serving { shared, task, handler };
+    let mut serve_loop = ServeLoop { shared, task, handler };
     let has_failed = || shared.has_failed.load(Ordering::Relaxed);
     while let Some(envelope) = shared.inbox.next() {
         // A copy of every message would slow down the services that never fail.
         let copy = has_failed().then(|| envelope.clone());
-        serving.handle(envelope, copy);
+        serve_loop.handle(envelope, copy);
         // This loop only saves time, because `next` moves each envelope several times.
         while !has_failed() {
             let Ok(envelope) = shared.inbox.try_next() else { break };
-            serving.handle(envelope, None);
+            serve_loop.handle(envelope, None);
         }
     }
 }
 
-struct Serving<'a, F> {
-    shared: &'a Shared,
+struct ServeLoop<'a, F> {
+    shared: &'a SharedServiceState,
     task: Task,
     handler: F,
 }
 
-impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
+impl<F: FnMut(Envelope) -> Result<(), BoxError>> ServeLoop<'_, F> {
     /// Calls the handler. If that fails on a one-way message, the error of `run` gets the `copy`.
     #[inline(always)]
     fn handle(&mut self, envelope: Envelope, copy: Option<Envelope>) {
@@ -46,8 +46,10 @@ impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
         }
         let from = envelope.from;
         // The `Display` of the error is the application's code too.
-        let handle =
-            || (self.handler)(envelope).map_err(|error| Failure::error(self.describe(from), error));
+        let handle = || {
+            (self.handler)(envelope)
+                .map_err(|error| ServiceFailure::error(self.describe(from), error))
+        };
         match panic::catch_unwind(AssertUnwindSafe(handle)) {
             Ok(Ok(())) => return,
             Ok(Err(failure)) => self.shared.fail(failure),
@@ -74,7 +76,7 @@ impl<F: FnMut(Envelope) -> Result<(), BoxError>> Serving<'_, F> {
 
     fn handle_panic(&self, from: Pid, payload: &(dyn Any + Send)) {
         self.shared.inbox.decline_further_questions();
-        self.shared.fail(Failure::panic(self.describe(from), payload));
+        self.shared.fail(ServiceFailure::panic(self.describe(from), payload));
     }
 
     fn refuse(&self, question: &Envelope, reason: &str) {

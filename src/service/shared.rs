@@ -6,26 +6,26 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, ThreadId};
 
-use crate::service::error::{Failure, ServiceError};
-use crate::service::inbox::Inbox;
+use crate::service::error::{ServiceError, ServiceFailure};
+use crate::service::inbox::ServiceInbox;
 use crate::service::latch::Latch;
-use crate::service::log::{Log, Throttle};
+use crate::service::log::{LogThrottle, ServiceLog};
 use crate::service::stop::Stop;
-use crate::service::tasks::{Task, Tasks};
-use crate::service::watchdog::Cause;
+use crate::service::tasks::{Task, TaskTracker};
+use crate::service::watchdog::GiveUpCause;
 use crate::sync::Mutex;
 use crate::text::with_causes;
 use crate::{Asker, BoxError, Envelope, Flusher, Mailbox, Monitor, Server};
 
-pub(super) struct Shared {
+pub(super) struct SharedServiceState {
     pub(super) server: Server,
     /// It is kept until the server has shut down, so that no failure looks like a finish to the peers.
     pub(super) mailbox: Mailbox,
     pub(super) asker: Asker,
     pub(super) monitor: Monitor,
     pub(super) flusher: Flusher,
-    pub(super) inbox: Inbox,
-    pub(super) tasks: Tasks,
+    pub(super) inbox: ServiceInbox,
+    pub(super) tasks: TaskTracker,
     /// Whether the application takes care of the ordinary messages that are returned.
     pub(super) allows_returned: bool,
     /// It is requested when the stop begins, for whatever reason.
@@ -37,37 +37,37 @@ pub(super) struct Shared {
     closure_thread: ThreadId,
     pub(super) has_failed: AtomicBool,
     /// Why the stop has given up. If that has only cut its goodbye short, it is no failure.
-    pub(super) cause_of_timeout: Mutex<Option<Cause>>,
-    pub(super) log: Log,
-    pub(super) refusal_lines: Throttle,
-    pub(super) skip_lines: Throttle,
-    failure_lines: Throttle,
-    failures: Mutex<Failures>,
+    pub(super) give_up_cause: Mutex<Option<GiveUpCause>>,
+    pub(super) log: ServiceLog,
+    pub(super) refusal_lines: LogThrottle,
+    pub(super) skip_lines: LogThrottle,
+    failure_lines: LogThrottle,
+    failures: Mutex<FailureSummary>,
 }
 
 #[derive(Default)]
-struct Failures {
-    first: Option<Failure>,
+struct FailureSummary {
+    first: Option<ServiceFailure>,
     further: u64,
 }
 
-impl Shared {
+impl SharedServiceState {
     pub(super) fn new(mailbox: Mailbox, server: Server, stop: Stop, allows_returned: bool) -> Self {
         let asker = server.asker();
         Self {
             monitor: server.monitor(),
             flusher: server.flusher(),
-            inbox: Inbox::new(mailbox.inbox.clone(), asker.clone()),
-            tasks: Tasks::default(),
+            inbox: ServiceInbox::new(mailbox.inbox.clone(), asker.clone()),
+            tasks: TaskTracker::default(),
             closure_ended: Latch::default(),
             closure_has_served: Latch::default(),
             closure_thread: thread::current().id(),
             has_failed: AtomicBool::new(false),
-            cause_of_timeout: Mutex::default(),
-            log: Log::new(server.pid()),
-            refusal_lines: Throttle::default(),
-            skip_lines: Throttle::default(),
-            failure_lines: Throttle::default(),
+            give_up_cause: Mutex::default(),
+            log: ServiceLog::new(server.pid()),
+            refusal_lines: LogThrottle::default(),
+            skip_lines: LogThrottle::default(),
+            failure_lines: LogThrottle::default(),
             failures: Mutex::default(),
             server,
             mailbox,
@@ -85,14 +85,14 @@ impl Shared {
         work: impl FnOnce() -> Result<(), BoxError>,
     ) -> Option<Box<dyn Any + Send>> {
         // The `Display` of the error is the application's code too.
-        let work = || work().unwrap_or_else(|error| self.fail(Failure::error(task, error)));
+        let work = || work().unwrap_or_else(|error| self.fail(ServiceFailure::error(task, error)));
         let payload = panic::catch_unwind(AssertUnwindSafe(work)).err()?;
-        self.fail(Failure::panic(task, &*payload));
+        self.fail(ServiceFailure::panic(task, &*payload));
         Some(payload)
     }
 
     /// Stops the service, and makes `run` fail.
-    pub(super) fn fail(&self, failure: Failure) {
+    pub(super) fn fail(&self, failure: ServiceFailure) {
         let line = self.failure_lines.admit(format_args!("fails, because {}", failure.text));
         let mut failures = self.failures.lock();
         match failures.first {
@@ -145,7 +145,7 @@ impl Shared {
         if parts.is_empty() {
             return Ok(());
         }
-        parts.extend(self.cause_of_timeout.lock().map(|cause| cause.to_string()));
+        parts.extend(self.give_up_cause.lock().map(|cause| cause.to_string()));
         report.losses.extend(inbox_loss);
         self.stop.has_failed.store(true, Ordering::SeqCst);
         let unread = mem::take(&mut *self.inbox.unread.lock());

@@ -21,11 +21,11 @@ impl<'scope> IdleThread<'scope> {
 
 /// A [`thread::Scope`] without its second lifetime. That one covers the local variables of `run`,
 /// so it cannot appear in the signature of `run`.
-pub(super) trait Spawner<'scope>: Sync {
+pub(super) trait ThreadSpawner<'scope>: Sync {
     fn start_thread(&'scope self, name: &str) -> Result<IdleThread<'scope>, BoxError>;
 }
 
-impl<'scope> Spawner<'scope> for thread::Scope<'scope, '_> {
+impl<'scope> ThreadSpawner<'scope> for thread::Scope<'scope, '_> {
     fn start_thread(&'scope self, name: &str) -> Result<IdleThread<'scope>, BoxError> {
         let (sender, receiver) = bounded::<Box<dyn FnOnce() + Send>>(1);
         let run = move || {

@@ -3,16 +3,16 @@
 use std::time::{Duration, Instant};
 
 use crate::Pid;
-use crate::service::shared::Shared;
+use crate::service::shared::SharedServiceState;
 use crate::service::watchdog::SLOW_PEER_TIMEOUT;
-use crate::threads::drain::Waits;
+use crate::threads::drain::DrainWaits;
 
 /// A stop that is shorter than this logs only its beginning.
 const FIRST_LINE: Duration = Duration::from_secs(2);
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct StopLog<'a> {
-    shared: &'a Shared,
+    shared: &'a SharedServiceState,
     line_due: Instant,
     warning_due: Option<Instant>,
 }
@@ -20,7 +20,7 @@ pub(super) struct StopLog<'a> {
 impl<'a> StopLog<'a> {
     /// Logs the beginning. If the stop outlasts `usual_time`, the log warns once that it may be
     /// killed.
-    pub(super) fn begin(shared: &'a Shared, usual_time: Option<Duration>) -> Self {
+    pub(super) fn begin(shared: &'a SharedServiceState, usual_time: Option<Duration>) -> Self {
         shared.log.stopping(if shared.stop.is_signalled() {
             "stopping; press Ctrl-C to quit at once"
         } else if shared.closure_ended.is_open() {
@@ -33,7 +33,7 @@ impl<'a> StopLog<'a> {
     }
 
     /// Logs the lines that are due.
-    pub(super) fn poll(&mut self, waits: &Waits) {
+    pub(super) fn poll(&mut self, waits: &DrainWaits) {
         let now = Instant::now();
         if now >= self.line_due {
             self.line_due = now + LINE_INTERVAL;
@@ -58,8 +58,8 @@ impl<'a> StopLog<'a> {
         ));
     }
 
-    fn describe(&self, waits: &Waits) -> String {
-        let Shared { inbox, mailbox, monitor, tasks, .. } = self.shared;
+    fn describe(&self, waits: &DrainWaits) -> String {
+        let SharedServiceState { inbox, mailbox, monitor, tasks, .. } = self.shared;
         let abandoned = inbox.unread.lock().len();
         let mut counts = vec![format!("{} in the inbox", inbox.len() + abandoned)];
         if !mailbox.outbox.is_empty() {

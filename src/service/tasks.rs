@@ -56,12 +56,12 @@ impl fmt::Display for Task {
 
 /// The tasks of a service, for whose changes the supervisor can wait.
 #[derive(Default)]
-pub(super) struct Tasks {
-    running: Mutex<Running>,
+pub(super) struct TaskTracker {
+    running: Mutex<RunningTasks>,
     changed: Condvar,
 }
 
-impl Tasks {
+impl TaskTracker {
     /// Counts a task as running until the returned guard is dropped.
     pub(super) fn enter(&self, task: Task) -> impl Send + use<'_> {
         self.running().0.push(task);
@@ -77,7 +77,7 @@ impl Tasks {
         self.changed.notify_all();
     }
 
-    pub(super) fn running(&self) -> MutexGuard<'_, Running> {
+    pub(super) fn running(&self) -> MutexGuard<'_, RunningTasks> {
         self.running.lock()
     }
 
@@ -91,7 +91,7 @@ impl Tasks {
     }
 
     /// Waits for at most `timeout` until a condition is met, and returns whether it is.
-    pub(super) fn wait(&self, timeout: Duration, is_met: impl Fn(&Running) -> bool) -> bool {
+    pub(super) fn wait(&self, timeout: Duration, is_met: impl Fn(&RunningTasks) -> bool) -> bool {
         let waited = self.changed.wait_timeout_while(self.running(), timeout, |now| !is_met(now));
         let (running, _) = waited.unwrap_or_else(PoisonError::into_inner);
         is_met(&running)
@@ -100,9 +100,9 @@ impl Tasks {
 
 /// The tasks that have begun, and not ended yet.
 #[derive(Default)]
-pub(super) struct Running(Vec<Task>);
+pub(super) struct RunningTasks(Vec<Task>);
 
-impl Running {
+impl RunningTasks {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

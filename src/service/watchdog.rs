@@ -13,13 +13,13 @@
 //! | after a failure, any peer that is up | [`SLOW_PEER_TIMEOUT`] |
 //!
 //! If the stop waits for several peers, the longest of their times applies. *Progress* is a handled
-//! message, or a delivery that ends a [`Holdup`].
+//! message, or a delivery that ends a [`BlockingPeer`].
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::id::Pid;
-use crate::threads::drain::{Holdup, TIME_TO_RETURN};
+use crate::threads::drain::{BlockingPeer, TIME_TO_RETURN};
 
 /// A stop that waits for nothing but a dead peer thus ends before Docker's default of 10 s.
 pub(crate) const TROUBLE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -41,7 +41,7 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// The state of the application's code.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Work {
+pub(crate) struct ApplicationState {
     /// The messages in the inbox, plus those on which a handler has failed. Once the stop has given
     /// up, the inbox is empty.
     pub(crate) unhandled: usize,
@@ -56,19 +56,19 @@ pub(crate) struct Work {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Alarm {
+pub(crate) enum WatchdogAlarm {
     /// This peer is running, and has taken no message for the [`SLOW_PEER_TIMEOUT`]. The stop keeps
     /// waiting for it. This comes at most once.
     SlowPeer(Pid),
     /// The stop gives up. This comes at most once.
-    GiveUp(Cause),
+    GiveUp(GiveUpCause),
     /// The time that the application's code gets after that has just run out.
     Stuck,
 }
 
 /// Why a stop gives up. Its text says what the watchdog has measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum GiveUpCause {
     FixedTimeout,
     StoppingPeer(Pid),
     AwayPeer(Pid),
@@ -80,7 +80,7 @@ pub(crate) enum Cause {
     PeerAfterFailure(Pid),
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for GiveUpCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let slow = SLOW_PEER_TIMEOUT.as_secs();
         let trouble = TROUBLE_TIMEOUT.as_secs();
@@ -130,74 +130,95 @@ impl Watchdog {
     }
 
     /// Lets `step` pass, at the end of which the stop is in this state.
-    pub(crate) fn poll(&mut self, step: Duration, work: Work, holdups: &[Holdup]) -> Option<Alarm> {
+    pub(crate) fn poll(
+        &mut self,
+        step: Duration,
+        application: ApplicationState,
+        blocking_peers: &[BlockingPeer],
+    ) -> Option<WatchdogAlarm> {
         self.now += step;
         if let Some(gave_up_at) = self.gave_up_at {
-            return self.poll_stuck(step, work, gave_up_at).then_some(Alarm::Stuck);
+            return self.poll_stuck(step, application, gave_up_at).then_some(WatchdogAlarm::Stuck);
         }
         let cause = match self.fixed_timeout {
-            Some(timeout) => (self.now >= timeout).then_some(Cause::FixedTimeout),
-            None => self.poll_broken(step, work, holdups),
+            Some(timeout) => (self.now >= timeout).then_some(GiveUpCause::FixedTimeout),
+            None => self.poll_broken(step, application, blocking_peers),
         };
         if let Some(cause) = cause {
             self.gave_up_at = Some(self.now);
-            return Some(Alarm::GiveUp(cause));
+            return Some(WatchdogAlarm::GiveUp(cause));
         }
-        self.poll_slow_peer(work, holdups).map(Alarm::SlowPeer)
+        self.poll_slow_peer(application, blocking_peers).map(WatchdogAlarm::SlowPeer)
     }
 
     /// Returns what is broken, once the stop has waited long enough for it.
-    fn poll_broken(&mut self, step: Duration, work: Work, holdups: &[Holdup]) -> Option<Cause> {
-        let deciding = deciding_holdup(work, holdups);
-        self.measure(step, work, deciding);
+    fn poll_broken(
+        &mut self,
+        step: Duration,
+        application: ApplicationState,
+        blocking_peers: &[BlockingPeer],
+    ) -> Option<GiveUpCause> {
+        let deciding = deciding_peer(application, blocking_peers);
+        self.measure(step, application, deciding);
         let never = None;
         let after_8_s = |cause| (self.troubled_for >= TROUBLE_TIMEOUT).then_some(cause);
         let after_60_s =
             |cause| (self.now >= self.progressed_at + SLOW_PEER_TIMEOUT).then_some(cause);
 
-        let is_healthy = !work.has_failed;
+        let is_healthy = !application.has_failed;
         match deciding {
-            None if is_healthy && !work.has_ended => never,
-            Some(_) if is_healthy && holdups.iter().any(Holdup::is_running) => never,
-            Some(holdup) if is_healthy && holdup.is_up() => {
-                after_60_s(Cause::StoppingPeer(holdup.peer))
+            None if is_healthy && !application.has_ended => never,
+            Some(_) if is_healthy && blocking_peers.iter().any(BlockingPeer::is_running) => never,
+            Some(blocking_peer) if is_healthy && blocking_peer.is_up() => {
+                after_60_s(GiveUpCause::StoppingPeer(blocking_peer.pid))
             }
-            Some(holdup) if !holdup.is_up() => after_8_s(Cause::AwayPeer(holdup.peer)),
-            None if work.has_ended => after_8_s(Cause::Goodbyes),
+            Some(blocking_peer) if !blocking_peer.is_up() => {
+                after_8_s(GiveUpCause::AwayPeer(blocking_peer.pid))
+            }
+            None if application.has_ended => after_8_s(GiveUpCause::Goodbyes),
 
             // The service has failed.
-            None => after_8_s(Cause::CodeAfterFailure(TROUBLE_TIMEOUT)),
-            Some(holdup) if holdup.lasted >= SLOW_PEER_TIMEOUT => {
-                after_60_s(Cause::PeerAfterFailure(holdup.peer))
+            None => after_8_s(GiveUpCause::CodeAfterFailure(TROUBLE_TIMEOUT)),
+            Some(blocking_peer) if blocking_peer.lasted >= SLOW_PEER_TIMEOUT => {
+                after_60_s(GiveUpCause::PeerAfterFailure(blocking_peer.pid))
             }
             // The peer takes messages, but a thread sends them without end.
-            Some(_) => after_60_s(Cause::CodeAfterFailure(SLOW_PEER_TIMEOUT)),
+            Some(_) => after_60_s(GiveUpCause::CodeAfterFailure(SLOW_PEER_TIMEOUT)),
         }
     }
 
     /// Advances the two times without progress, or restarts them.
-    fn measure(&mut self, step: Duration, work: Work, deciding: Option<&Holdup>) {
+    fn measure(
+        &mut self,
+        step: Duration,
+        application: ApplicationState,
+        deciding: Option<&BlockingPeer>,
+    ) {
         match deciding {
-            Some(holdup) if holdup.is_up() => self.measure_peer(work, holdup),
-            None if !work.has_failed && !work.has_ended => self.note_progress(self.now),
+            Some(blocking_peer) if blocking_peer.is_up() => {
+                self.measure_peer(application, blocking_peer)
+            }
+            None if !application.has_failed && !application.has_ended => {
+                self.note_progress(self.now)
+            }
             _ => self.troubled_for += step,
         }
-        if work.unhandled < self.unhandled {
-            self.unhandled = work.unhandled;
+        if application.unhandled < self.unhandled {
+            self.unhandled = application.unhandled;
             self.note_progress(self.now);
         }
     }
 
-    fn measure_peer(&mut self, work: Work, holdup: &Holdup) {
+    fn measure_peer(&mut self, application: ApplicationState, blocking_peer: &BlockingPeer) {
         // A holdup begins anew after each delivery. But nobody else may end a service that has
         // failed, so a thread that sends without end must not keep it alive.
-        let began_at = self.now.saturating_sub(holdup.lasted);
-        let counts = !work.has_failed || work.is_handling || work.has_ended;
+        let began_at = self.now.saturating_sub(blocking_peer.lasted);
+        let counts = !application.has_failed || application.is_handling || application.has_ended;
         if counts && began_at > self.progressed_at {
             self.note_progress(began_at);
         }
         // The minute begins only when this peer stops, or the service fails.
-        if holdup.is_running() && !work.has_failed {
+        if blocking_peer.is_running() && !application.has_failed {
             self.progressed_at = self.now;
         }
     }
@@ -208,22 +229,32 @@ impl Watchdog {
     }
 
     /// Returns the first running peer that holds up a stop without a limit for long.
-    fn poll_slow_peer(&mut self, work: Work, holdups: &[Holdup]) -> Option<Pid> {
-        if self.has_reported_slow_peer || self.fixed_timeout.is_some() || work.has_failed {
+    fn poll_slow_peer(
+        &mut self,
+        application: ApplicationState,
+        blocking_peers: &[BlockingPeer],
+    ) -> Option<Pid> {
+        if self.has_reported_slow_peer || self.fixed_timeout.is_some() || application.has_failed {
             return None;
         }
-        let slow = holdups.iter().find(|it| it.is_running() && it.lasted >= SLOW_PEER_TIMEOUT)?;
+        let slow =
+            blocking_peers.iter().find(|it| it.is_running() && it.lasted >= SLOW_PEER_TIMEOUT)?;
         self.has_reported_slow_peer = true;
-        Some(slow.peer)
+        Some(slow.pid)
     }
 
     /// Returns whether the application's code has just used up its time after the stop gave up.
-    fn poll_stuck(&mut self, step: Duration, work: Work, gave_up_at: Duration) -> bool {
-        let may_save = work.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
+    fn poll_stuck(
+        &mut self,
+        step: Duration,
+        application: ApplicationState,
+        gave_up_at: Duration,
+    ) -> bool {
+        let may_save = application.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
         // A handler that has kept failing is likely to return, as from a timeout of its
         // database. An exit would lose the messages that the error of `run` can hand over.
-        let may_fail = work.unhandled > 0 && self.now < gave_up_at + TROUBLE_TIMEOUT;
-        let is_busy = work.is_saving && may_save || work.is_handling && may_fail;
+        let may_fail = application.unhandled > 0 && self.now < gave_up_at + TROUBLE_TIMEOUT;
+        let is_busy = application.is_saving && may_save || application.is_handling && may_fail;
         if is_busy && self.fixed_timeout.is_none() {
             self.busy_at = self.now;
         }
@@ -238,11 +269,17 @@ impl Watchdog {
 /// Among the peers that are up, the longest holdup decides, because a thread that keeps sending to
 /// a healthy peer must not hide a stuck one. But the last messages are finite, and so worth waiting
 /// for while any peer takes them.
-fn deciding_holdup(work: Work, holdups: &[Holdup]) -> Option<&Holdup> {
-    let up = holdups.iter().filter(|holdup| holdup.is_up());
-    let of_peer_that_is_up =
-        if work.has_ended { up.min_by_key(|it| it.lasted) } else { up.max_by_key(|it| it.lasted) };
-    of_peer_that_is_up.or(holdups.first())
+fn deciding_peer(
+    application: ApplicationState,
+    blocking_peers: &[BlockingPeer],
+) -> Option<&BlockingPeer> {
+    let up = blocking_peers.iter().filter(|blocking_peer| blocking_peer.is_up());
+    let of_peer_that_is_up = if application.has_ended {
+        up.min_by_key(|it| it.lasted)
+    } else {
+        up.max_by_key(|it| it.lasted)
+    };
+    of_peer_that_is_up.or(blocking_peers.first())
 }
 
 #[cfg(test)]

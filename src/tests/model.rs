@@ -11,7 +11,7 @@
 //! leaps at most once, which keeps the number of states finite.
 //!
 //! Each step is one turn of one thread, run by the production code:
-//! [`Output::turn`](crate::threads::output::Output) or
+//! [`OutputThread::turn`](crate::threads::output::OutputThread) or
 //! [`Input::turn`](crate::threads::input::Input). The channels are real, and the memory transport
 //! carries the frames. Because threads can neither be copied nor compared, a state holds their data
 //! and the contents of the channels as values ([`server`]). For each step, the threads are built

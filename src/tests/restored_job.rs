@@ -7,29 +7,30 @@ use std::time::Duration;
 use harness::{BOUND, poll, within_bound};
 
 use super::fixtures::{OWN, PEER, header, ms};
-use crate::link::Limits;
-use crate::link::frame::{Frame, Payload, Progress, StreamId};
+use crate::link::LinkLimits;
+use crate::link::frame::{Frame, Payload, StreamId, StreamProgress};
 use crate::time::Time;
-use crate::transport::{ConnectionEvent, Timeouts, zmq};
+use crate::transport::{ConnectTimeouts, ConnectionEvent, zmq};
 use crate::{Config, Job};
 
 #[test]
 fn a_false_acknowledgement_fails_the_job() {
     let config = Config::local(2);
-    let mut peer = zmq::listen(PEER, config.endpoint(PEER).unwrap(), Limits::TEST).unwrap();
+    let mut peer = zmq::listen(PEER, config.endpoint(PEER).unwrap(), LinkLimits::TEST).unwrap();
     let job = Job::new(&config, OWN, [PEER]).timeout(Duration::MAX);
     let job = job.options(|server| server.heartbeat(ms(50)).peer_timeout(ms(200)));
     let run = thread::spawn(move || job.run(|_| Ok(())));
 
-    let first = poll("a frame", || peer.inlet.receive().unwrap(), Option::is_some);
+    let first = poll("a frame", || peer.frame_receiver.receive().unwrap(), Option::is_some);
     let mut forged = header(1);
     forged.acknowledgement.of = Some(first.unwrap().frame.unwrap().header.incarnation);
-    forged.acknowledgement.streams[StreamId::MAILBOX] = Progress::up_to(header(1_000).position);
-    let mut outlet = peer.dialer.outlet(OWN, config.endpoint(OWN).unwrap(), None);
-    outlet.connect(Timeouts { connect: BOUND, handshake: BOUND });
+    forged.acknowledgement.streams[StreamId::MAILBOX] =
+        StreamProgress::up_to(header(1_000).position);
+    let mut frame_sender = peer.dialer.frame_sender(OWN, config.endpoint(OWN).unwrap(), None);
+    frame_sender.connect(ConnectTimeouts { connect: BOUND, handshake: BOUND });
     peer.notified.recv_timeout(BOUND).unwrap();
-    assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));
-    outlet.send(Frame { header: forged, payload: Payload::HEARTBEAT }).unwrap();
+    assert_eq!(frame_sender.poll(Time::START), Some(ConnectionEvent::Made));
+    frame_sender.send(Frame { header: forged, payload: Payload::HEARTBEAT }).unwrap();
 
     let error = within_bound("the job ends", move || run.join().unwrap()).unwrap_err();
     assert_eq!(error.server(), OWN);

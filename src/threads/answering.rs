@@ -7,7 +7,7 @@ use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::sync::Mutex;
 use crate::threads::clock::TimeSource;
-use crate::threads::counters::Counters;
+use crate::threads::counters::ServerCounters;
 use crate::threads::questions::deadline::QuestionId;
 use crate::time::Time;
 
@@ -15,12 +15,12 @@ use crate::time::Time;
 /// questions and answers can be dropped. The input thread, the output thread and all of this
 /// server's `Asker`s share this state.
 #[derive(Debug)]
-pub(crate) struct Answering {
+pub(crate) struct AskerTracker {
     /// For each peer, its process that came up last.
-    askers: Mutex<BTreeMap<Pid, Option<Process>>>,
+    askers: Mutex<BTreeMap<Pid, Option<AskingProcess>>>,
     /// The clock that also stamps this server's frames.
     clock: Arc<dyn TimeSource>,
-    counters: Arc<Counters>,
+    counters: Arc<ServerCounters>,
     /// The largest answer that this server sends, in bytes.
     max_message: u32,
     /// The envelopes that were dropped, for the simulation.
@@ -29,7 +29,7 @@ pub(crate) struct Answering {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Process {
+struct AskingProcess {
     incarnation: Incarnation,
     /// The largest message that the process accepts, in bytes.
     max_message: u32,
@@ -38,12 +38,12 @@ struct Process {
     has_ended: bool,
 }
 
-impl Answering {
+impl AskerTracker {
     pub(crate) fn new(
         peers: &[Pid],
         max_message: u32,
         clock: Arc<dyn TimeSource>,
-        counters: Arc<Counters>,
+        counters: Arc<ServerCounters>,
     ) -> Arc<Self> {
         Arc::new(Self {
             askers: Mutex::new(peers.iter().map(|pid| (*pid, None)).collect()),
@@ -66,7 +66,7 @@ impl Answering {
     /// Records the process of a peer that has come up, and the largest message that it accepts.
     pub(crate) fn note_up(&self, peer: Pid, incarnation: Incarnation, max_message: u32) {
         if let Some(process) = self.askers.lock().get_mut(&peer) {
-            *process = Some(Process { incarnation, max_message, has_ended: false });
+            *process = Some(AskingProcess { incarnation, max_message, has_ended: false });
         }
     }
 
@@ -150,66 +150,72 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::message::Role;
+    use crate::message::EnvelopeRole;
     use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, process};
-    use crate::threads::questions::deadline::Deadline;
+    use crate::threads::questions::deadline::QuestionDeadline;
 
     const FIRST: Incarnation = Incarnation::of(process(1));
 
-    fn answering(clock: &VirtualClock) -> Arc<Answering> {
-        let answering = Answering::new(&[PEER], 1_000, Arc::new(clock.clone()), Arc::default());
-        answering.note_up(PEER, FIRST, 1_000);
-        answering
+    fn asker_tracker(clock: &VirtualClock) -> Arc<AskerTracker> {
+        let asker_tracker =
+            AskerTracker::new(&[PEER], 1_000, Arc::new(clock.clone()), Arc::default());
+        asker_tracker.note_up(PEER, FIRST, 1_000);
+        asker_tracker
     }
 
     /// Returns a question whose asker waits until its clock shows 1,000 ms.
     fn received_question() -> Envelope {
-        let deadline = Deadline::after(Duration::from_secs(1), at(0));
+        let deadline = QuestionDeadline::after(Duration::from_secs(1), at(0));
         let id = QuestionId { number: 7, deadline };
         let message = Envelope::to(OWN, "who leads?").with_id(id.to_msg_id());
-        Envelope { role: Role::QUESTION.received(), from: PEER, incarnation: FIRST, ..message }
+        Envelope {
+            role: EnvelopeRole::QUESTION.received(),
+            from: PEER,
+            incarnation: FIRST,
+            ..message
+        }
     }
 
     #[test]
     fn only_the_clock_of_the_asker_keeps_a_question_out_of_the_inbox() {
-        let answering = answering(&VirtualClock::new(at(50_000)));
-        assert!(answering.admit(&mut received_question(), at(1_000)));
-        assert!(!answering.admit(&mut received_question(), at(1_001)));
+        let asker_tracker = asker_tracker(&VirtualClock::new(at(50_000)));
+        assert!(asker_tracker.admit(&mut received_question(), at(1_000)));
+        assert!(!asker_tracker.admit(&mut received_question(), at(1_001)));
     }
 
     #[test]
     fn a_question_is_awaited_for_the_rest_of_its_timeout() {
         let clock = VirtualClock::new(at(50_000));
-        let answering = answering(&clock);
+        let asker_tracker = asker_tracker(&clock);
         let mut question = received_question();
-        answering.admit(&mut question, at(700));
+        asker_tracker.admit(&mut question, at(700));
 
         clock.set(at(50_300));
-        assert!(answering.is_awaited(&question));
-        assert!(answering.release(&question.reply("in time"), at(50_300)));
+        assert!(asker_tracker.is_awaited(&question));
+        assert!(asker_tracker.release(&question.reply("in time"), at(50_300)));
         clock.set(at(50_302));
-        assert!(!answering.is_awaited(&question));
-        assert!(!answering.release(&question.reply("too late"), at(50_302)));
+        assert!(!asker_tracker.is_awaited(&question));
+        assert!(!asker_tracker.release(&question.reply("too late"), at(50_302)));
     }
 
     #[test]
     fn a_question_of_a_process_that_has_ended_is_not_awaited() {
-        let answering = answering(&VirtualClock::new(at(0)));
-        answering.note_ended(PEER);
-        assert!(!answering.is_awaited(&received_question()));
+        let asker_tracker = asker_tracker(&VirtualClock::new(at(0)));
+        asker_tracker.note_ended(PEER);
+        assert!(!asker_tracker.is_awaited(&received_question()));
 
         let incarnation = Incarnation::of(process(2));
-        answering.note_up(PEER, incarnation, 1_000);
-        assert!(answering.is_awaited(&Envelope { incarnation, ..received_question() }));
+        asker_tracker.note_up(PEER, incarnation, 1_000);
+        assert!(asker_tracker.is_awaited(&Envelope { incarnation, ..received_question() }));
     }
 
     #[test]
     fn a_question_of_a_replaced_process_is_not_awaited() {
-        let answering = answering(&VirtualClock::new(at(0)));
+        let asker_tracker = asker_tracker(&VirtualClock::new(at(0)));
         let question = received_question();
-        assert!(answering.is_awaited(&question));
-        answering.note_up(PEER, Incarnation::of(process(2)), 1_000);
-        assert!(!answering.is_awaited(&question));
-        assert!(answering.is_awaited(&Envelope { role: Role::MESSAGE, ..question }));
+        assert!(asker_tracker.is_awaited(&question));
+        asker_tracker.note_up(PEER, Incarnation::of(process(2)), 1_000);
+        assert!(!asker_tracker.is_awaited(&question));
+        assert!(asker_tracker.is_awaited(&Envelope { role: EnvelopeRole::MESSAGE, ..question }));
     }
 }

@@ -48,7 +48,7 @@ const RESERVE: Duration = Duration::from_millis(5);
 /// Decides whether an idle output thread polls for work or sleeps. While the thread polls, it
 /// yields the processor after each attempt, so that other threads can run.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Poller {
+pub(crate) struct BusyPoller {
     mode: BusyPoll,
     /// When the thread ran out of work.
     since: Option<Time>,
@@ -60,7 +60,7 @@ pub(crate) struct Poller {
     pauses_until: Time,
 }
 
-impl Poller {
+impl BusyPoller {
     pub(crate) fn new(mode: BusyPoll) -> Self {
         Self { mode, ..Self::default() }
     }
@@ -114,13 +114,13 @@ mod tests {
     }
 
     struct Thread {
-        poller: Poller,
+        poller: BusyPoller,
         now: Time,
     }
 
     impl Thread {
         fn new(mode: BusyPoll) -> Self {
-            Self { poller: Poller::new(mode), now: Time::after_start(SECOND) }
+            Self { poller: BusyPoller::new(mode), now: Time::after_start(SECOND) }
         }
 
         /// Simulates one wait for work, and returns how long the thread has polled. The work

@@ -12,9 +12,9 @@ pub(crate) const FOREVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// Measures the time since the server started.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock(Instant);
+pub(crate) struct ServerClock(Instant);
 
-impl Clock {
+impl ServerClock {
     pub(crate) fn start() -> Self {
         Self(Instant::now())
     }
@@ -30,7 +30,7 @@ pub(crate) trait TimeSource: Debug + Send + Sync + RefUnwindSafe {
     fn now(&self) -> Time;
 }
 
-impl TimeSource for Clock {
+impl TimeSource for ServerClock {
     fn now(&self) -> Time {
         Self::now(*self)
     }

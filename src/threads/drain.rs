@@ -1,7 +1,7 @@
 //! The deadline of a drain, and what a draining server waits for.
 //!
 //! `Server::drain` has a fixed deadline. By default, the drain of a `Service` has none: the service
-//! keeps [asking](super::request::Request::Watch) for the server's [`Waits`], and sets a deadline
+//! keeps [asking](super::request::OutputRequest::Watch) for the server's [`DrainWaits`], and sets a deadline
 //! only when it gives up.
 
 use std::time::Duration;
@@ -21,13 +21,13 @@ use crate::time::Time;
 pub(crate) const TIME_TO_RETURN: Duration = Duration::from_secs(2);
 
 /// The deadlines of a drain that has begun. They limit every later wait of the server.
-pub(super) struct Drain {
+pub(super) struct DrainDeadlines {
     pub(super) times_out_at: Time,
     /// Whether `times_out_at` was reached before the application ended the server. The server then
     /// shuts down by itself.
     pub(super) has_timed_out: bool,
     /// Whether the drain was started with a timeout, which makes it a *fixed* drain. Any other
-    /// drain gets a deadline only from `Request::LimitDrain`.
+    /// drain gets a deadline only from `OutputRequest::LimitDrain`.
     pub(super) is_fixed: bool,
     /// When to stop waiting for a peer that was already away when the drain began. In a fixed
     /// drain, outboxes and calls wait for no absent peer beyond this time, because the application
@@ -41,8 +41,8 @@ pub(super) struct Drain {
 
 /// The peers that a draining server waits for.
 #[derive(Debug, Default)]
-pub(crate) struct Waits {
-    pub(crate) holdups: Vec<Holdup>,
+pub(crate) struct DrainWaits {
+    pub(crate) blocking_peers: Vec<BlockingPeer>,
     /// The peers that open calls wait for, as text for the log, such as "peer 3 and peer 4".
     pub(crate) called: Option<String>,
 }
@@ -54,8 +54,8 @@ pub(crate) struct Waits {
 /// the application may be about to try again. An acknowledged fragment of a message is no progress
 /// either, because each process of a peer in a crash loop would acknowledge that fragment anew.
 #[derive(Debug)]
-pub(crate) struct Holdup {
-    pub(crate) peer: Pid,
+pub(crate) struct BlockingPeer {
+    pub(crate) pid: Pid,
     pub(crate) lasted: Duration,
     pub(crate) activity: PeerActivity,
 }
@@ -71,7 +71,7 @@ pub(crate) enum PeerActivity {
     Away,
 }
 
-impl Holdup {
+impl BlockingPeer {
     pub(crate) fn is_running(&self) -> bool {
         self.activity == PeerActivity::Running
     }
@@ -81,7 +81,7 @@ impl Holdup {
     }
 }
 
-impl Drain {
+impl DrainDeadlines {
     pub(super) fn start(fixed: Option<Duration>, placeholder: Sender<Envelope>, now: Time) -> Self {
         let timeout = fixed.unwrap_or(FOREVER).min(FOREVER);
         Self {

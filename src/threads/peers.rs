@@ -8,8 +8,8 @@ use crate::id::Pid;
 use crate::time::Time;
 
 /// The state that the input thread or the output thread keeps for one peer.
-pub(crate) trait Peer {
-    /// The thread's half of the link protocol: `Incoming` or `Outgoing`.
+pub(crate) trait PeerTableEntry {
+    /// The thread's half of the link protocol: `IncomingLink` or `OutgoingLink`.
     type Link;
 
     fn pid(&self) -> Pid;
@@ -28,7 +28,7 @@ pub(crate) trait Peer {
 /// A peer becomes due when its next timeout is reached. It also becomes due whenever the thread
 /// borrows it mutably through indexing, `get_mut` or `iter_mut`, because the change might have
 /// created work.
-pub(crate) struct Peers<P: Peer> {
+pub(crate) struct PeerTable<P: PeerTableEntry> {
     peers: Vec<P>,
     /// For each peer, the time at which the thread next has work to do for it. Every loop iteration
     /// scans all these times, so they are stored in a compact vector of their own rather than
@@ -41,7 +41,7 @@ pub(crate) struct Peers<P: Peer> {
     former: BTreeMap<Pid, Box<P::Link>>,
 }
 
-impl<P: Peer> Peers<P> {
+impl<P: PeerTableEntry> PeerTable<P> {
     pub(crate) fn new(peers: Vec<P>) -> Self {
         let due = vec![Time::START; peers.len()];
         let mut peers = Self { peers, due, indices: Vec::new(), former: BTreeMap::new() };
@@ -154,7 +154,7 @@ impl<P: Peer> Peers<P> {
     }
 }
 
-impl<P: Peer> Deref for Peers<P> {
+impl<P: PeerTableEntry> Deref for PeerTable<P> {
     type Target = [P];
 
     fn deref(&self) -> &[P] {
@@ -162,7 +162,7 @@ impl<P: Peer> Deref for Peers<P> {
     }
 }
 
-impl<P: Peer> Index<usize> for Peers<P> {
+impl<P: PeerTableEntry> Index<usize> for PeerTable<P> {
     type Output = P;
 
     fn index(&self, at: usize) -> &P {
@@ -170,7 +170,7 @@ impl<P: Peer> Index<usize> for Peers<P> {
     }
 }
 
-impl<P: Peer> IndexMut<usize> for Peers<P> {
+impl<P: PeerTableEntry> IndexMut<usize> for PeerTable<P> {
     fn index_mut(&mut self, at: usize) -> &mut P {
         self.due[at] = Time::START;
         &mut self.peers[at]

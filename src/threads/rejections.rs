@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::event::Event;
 use crate::rejection::Rejection;
-use crate::threads::counters::Counters;
+use crate::threads::counters::ServerCounters;
 use crate::threads::events::EventSink;
 use crate::time::Time;
 use crate::trace::{self, log};
@@ -37,15 +37,15 @@ const PUBLIC_ADDRESS_ADVICE: &str = "this server has refused a connection from a
 #[derive(Debug)]
 pub(crate) struct RejectionReporter {
     events: EventSink,
-    counters: Arc<Counters>,
-    recent: Vec<Recent>,
+    counters: Arc<ServerCounters>,
+    recent: Vec<RecentRejections>,
     /// Whether `PUBLIC_ADDRESS_ADVICE` was given.
     has_advised: bool,
 }
 
 /// The rejections for one reason, from one address.
 #[derive(Debug)]
-struct Recent {
+struct RecentRejections {
     reason: Rejection,
     address: Option<IpAddr>,
     /// How many of these rejections have not been reported yet.
@@ -58,7 +58,7 @@ struct Recent {
 }
 
 impl RejectionReporter {
-    pub(crate) fn new(events: EventSink, counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(events: EventSink, counters: Arc<ServerCounters>) -> Self {
         Self { events, counters, recent: Vec::new(), has_advised: false }
     }
 
@@ -81,14 +81,15 @@ impl RejectionReporter {
     /// Counts a rejection towards the next report. Returns `false`, without counting it, if this
     /// combination of reason and address is new and the list of tracked combinations is full.
     fn count(&mut self, reason: Rejection, address: Option<IpAddr>) -> bool {
-        let is_same = |known: &&mut Recent| known.reason == reason && known.address == address;
+        let is_same =
+            |known: &&mut RecentRejections| known.reason == reason && known.address == address;
         if let Some(known) = self.recent.iter_mut().find(is_same) {
             known.count += 1;
             return true;
         }
         let has_capacity = self.recent.len() < MAX_RECENT || reason == Rejection::Others;
         if has_capacity {
-            self.recent.push(Recent {
+            self.recent.push(RecentRejections {
                 reason,
                 address,
                 count: 1,
@@ -104,7 +105,7 @@ impl RejectionReporter {
     pub(crate) fn report(&mut self, now: Time) {
         for recent in &mut self.recent {
             if recent.count > 0 && now >= recent.due {
-                let Recent { reason, address, .. } = *recent;
+                let RecentRejections { reason, address, .. } = *recent;
                 let count = std::mem::take(&mut recent.count);
                 recent.interval = if recent.continues(now) {
                     MAX_INTERVAL.min(recent.interval * 2)
@@ -126,7 +127,7 @@ impl RejectionReporter {
     }
 }
 
-impl Recent {
+impl RecentRejections {
     /// Returns whether the last `Rejected` event is so recent that the rejections count as
     /// continuing, in which case the time between events keeps doubling. An event stays recent for
     /// twice the current `interval`. For example, with an interval of 4 s, the doubling starts over
@@ -142,16 +143,16 @@ mod tests {
 
     use super::*;
     use crate::id::Pid;
-    use crate::threads::events::{EventChannel, Quota};
+    use crate::threads::events::{EventChannel, EventQuota};
 
     fn rejection(number: u32) -> Rejection {
         Rejection::UnknownSender(Pid::new(number))
     }
 
     fn rejections() -> (RejectionReporter, Receiver<Event>) {
-        let counters = Arc::new(Counters::new(&[]));
+        let counters = Arc::new(ServerCounters::new(&[]));
         let (channel, events) = EventChannel::new(Arc::clone(&counters));
-        (RejectionReporter::new(channel.sink(Quota::REJECTIONS), counters), events)
+        (RejectionReporter::new(channel.sink(EventQuota::REJECTIONS), counters), events)
     }
 
     #[test]

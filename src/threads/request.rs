@@ -5,7 +5,7 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 
 use crate::message::Envelope;
-use crate::threads::drain::Waits;
+use crate::threads::drain::DrainWaits;
 use crate::threads::ending::Ending;
 use crate::threads::flush::FlushRequest;
 
@@ -14,7 +14,7 @@ use crate::threads::flush::FlushRequest;
 /// Only a few requests can be queued. A thread that flushes blocks until it gets the result, or for
 /// at least a second, and at most one request of each other kind is queued at a time.
 #[derive(Debug)]
-pub(crate) enum Request {
+pub(crate) enum OutputRequest {
     Flush(FlushRequest),
     /// Begins a drain. The input thread drops `done` once nothing more can enter the inbox.
     Drain {
@@ -25,7 +25,7 @@ pub(crate) enum Request {
     },
     /// Asks which peers a draining server waits for. The `Duration` is the time since the previous
     /// request of this kind, and the output thread adds it to the measured waits.
-    Watch(Duration, Sender<Waits>),
+    Watch(Duration, Sender<DrainWaits>),
     /// Sets the deadline of a drain that was started without a timeout. The `Duration` counts from
     /// when the output thread handles the request.
     LimitDrain(Duration),

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::ClusterId;
-use crate::link::{Ends, Limits};
-use crate::threads::answering::Answering;
-use crate::threads::counters::{Counters, PeerCounters};
-use crate::threads::events::{EventChannel, EventSink, Quota};
-use crate::threads::flush::FinalResults;
-use crate::threads::questions::{CallLimits, Questions};
+use crate::link::{LinkEnds, LinkLimits};
+use crate::threads::answering::AskerTracker;
+use crate::threads::counters::{PeerCounters, ServerCounters};
+use crate::threads::events::{EventChannel, EventQuota, EventSink};
+use crate::threads::flush::FinalFlushResults;
+use crate::threads::questions::{CallLimits, SharedCallTable};
 use crate::threads::rejections::RejectionReporter;
 
 /// The validated options of a server.
@@ -20,7 +20,7 @@ pub(crate) struct ServerOptions {
     pub(crate) peers: Vec<Pid>,
     pub(crate) cluster: ClusterId,
     pub(crate) incarnation: IncarnationNumber,
-    pub(crate) limits: Limits,
+    pub(crate) limits: LinkLimits,
     pub(crate) call_limits: CallLimits,
     pub(crate) outbox_capacity: usize,
     pub(crate) inbox_capacity: usize,
@@ -29,21 +29,21 @@ pub(crate) struct ServerOptions {
 }
 
 /// Provides the options and the shared state to both threads, and to peers that are added later.
-pub(crate) struct Shared {
+pub(crate) struct SharedServerState {
     pub(crate) options: ServerOptions,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) questions: Arc<Questions>,
-    pub(crate) answering: Arc<Answering>,
-    pub(crate) final_results: Arc<FinalResults>,
+    pub(crate) counters: Arc<ServerCounters>,
+    pub(crate) call_table: Arc<SharedCallTable>,
+    pub(crate) asker_tracker: Arc<AskerTracker>,
+    pub(crate) final_results: Arc<FinalFlushResults>,
     /// The channel of events to the application. The reference is weak, so that the channel closes
     /// after both threads end.
     pub(crate) events: Weak<EventChannel>,
 }
 
-impl Shared {
-    pub(super) fn ends(&self, peer: Pid) -> Ends {
+impl SharedServerState {
+    pub(super) fn ends(&self, peer: Pid) -> LinkEnds {
         let ServerOptions { own, cluster, incarnation, .. } = self.options;
-        Ends { cluster, own, peer, incarnation }
+        LinkEnds { cluster, own, peer, incarnation }
     }
 
     /// Returns the counters of a peer. If `peer` is not currently a peer of this server, returns
@@ -63,11 +63,11 @@ impl Shared {
 
     /// Creates a handle that sends events to the application, and lets at most `quota` of them be
     /// unread.
-    pub(super) fn sink(&self, quota: Quota) -> EventSink {
+    pub(super) fn sink(&self, quota: EventQuota) -> EventSink {
         self.event_channel().sink(quota)
     }
 
     pub(super) fn rejection_reporter(&self) -> RejectionReporter {
-        RejectionReporter::new(self.sink(Quota::REJECTIONS), Arc::clone(&self.counters))
+        RejectionReporter::new(self.sink(EventQuota::REJECTIONS), Arc::clone(&self.counters))
     }
 }

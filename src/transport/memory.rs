@@ -19,11 +19,13 @@ use crossbeam_channel::{Receiver, Select, Sender, bounded, unbounded};
 use crate::link::frame::Frame;
 use crate::link::wire;
 use crate::time::Time;
-use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Timeouts, Waker};
+use crate::transport::{
+    ConnectTimeouts, ConnectionEvent, FrameReceiver, FrameSender, InputWaker, ReceivedFrame,
+};
 
 /// What a server passes to the simulated network: a frame, or a request to connect.
 #[derive(Clone, Debug)]
-pub(crate) enum Sent {
+pub(crate) enum NetworkRequest {
     Frame(Frame),
     /// The server asks for a new connection to the peer. Frames that are still in flight on the old
     /// connection may be lost.
@@ -31,17 +33,17 @@ pub(crate) enum Sent {
 }
 
 /// Sends frames to one peer.
-pub(crate) struct MemoryOutlet {
+pub(crate) struct MemoryFrameSender {
     /// Passes a frame or a connection request to the network. Returns an error if the network no
     /// longer exists.
-    send: Box<dyn FnMut(Sent) -> io::Result<()> + Send>,
+    send: Box<dyn FnMut(NetworkRequest) -> io::Result<()> + Send>,
     events: Receiver<ConnectionEvent>,
 }
 
 /// Lets the simulated network tell the server that owns a connection when the connection is made,
 /// is lost or fails.
 #[derive(Clone, Debug)]
-pub(crate) struct Owner {
+pub(crate) struct ConnectionOwner {
     events: Sender<ConnectionEvent>,
     /// Wakes the output thread.
     notify: Sender<()>,
@@ -49,18 +51,18 @@ pub(crate) struct Owner {
 
 /// The channel on which a test receives everything that a server sends to one peer.
 #[cfg(test)]
-pub(crate) type Departures = Receiver<Sent>;
+pub(crate) type Departures = Receiver<NetworkRequest>;
 
 #[cfg(test)]
-impl MemoryOutlet {
+impl MemoryFrameSender {
     /// Creates a fake connection that puts every outgoing frame into the returned channel.
     /// Connection attempts always succeed.
     pub(crate) fn new() -> (Self, Departures) {
         let (sender, departures) = unbounded();
         let (notify, _) = bounded(1);
-        let (owner, events) = Owner::new(notify);
+        let (owner, events) = ConnectionOwner::new(notify);
         let send = move |sent| {
-            if matches!(sent, Sent::Connect) {
+            if matches!(sent, NetworkRequest::Connect) {
                 owner.report(ConnectionEvent::Made);
             }
             sender.send(sent).map_err(|_| io::ErrorKind::BrokenPipe.into())
@@ -78,8 +80,8 @@ impl MemoryOutlet {
     }
 }
 
-impl Owner {
-    /// Creates an `Owner` for the simulated network, and a receiver for the server. Each call of
+impl ConnectionOwner {
+    /// Creates a `ConnectionOwner` for the simulated network, and a receiver for the server. Each call of
     /// `report` sends an event to that receiver, and wakes the output thread through `notify`.
     pub(crate) fn new(notify: Sender<()>) -> (Self, Receiver<ConnectionEvent>) {
         let (events, receiver) = unbounded();
@@ -94,14 +96,14 @@ impl Owner {
     }
 }
 
-impl Outlet for MemoryOutlet {
+impl FrameSender for MemoryFrameSender {
     /// Ignores the time limits, because connections within a process take no time.
-    fn connect(&mut self, _timeouts: Timeouts) {
+    fn connect(&mut self, _timeouts: ConnectTimeouts) {
         // Discard the pending events, which belong to the previous connection.
         while self.events.try_recv().is_ok() {}
         // Sending fails only if the network no longer exists, in which case there is nothing to
         // connect to.
-        let _ = (self.send)(Sent::Connect);
+        let _ = (self.send)(NetworkRequest::Connect);
     }
 
     fn poll(&mut self, _now: Time) -> Option<ConnectionEvent> {
@@ -115,12 +117,12 @@ impl Outlet for MemoryOutlet {
         // cached value, so an outdated one would make the peer reject this payload for ever.
         #[cfg(test)]
         assert_eq!(
-            frame.payload.sums.of(&frame.payload.body, crc32fast::hash),
+            frame.payload.checksums.of(&frame.payload.body, crc32fast::hash),
             crc32fast::hash(&frame.payload.body)
         );
         let header = wire::encode_header(&frame.header, &frame.payload);
         let frame = wire::decode(&header, frame.payload.body).map_err(io::Error::other)?;
-        (self.send)(Sent::Frame(frame))
+        (self.send)(NetworkRequest::Frame(frame))
     }
 
     /// Drops the connection. Frames that are already in flight still arrive.
@@ -128,42 +130,42 @@ impl Outlet for MemoryOutlet {
 }
 
 /// Receives the frames of all peers.
-pub(crate) struct MemoryInlet {
-    arrivals: Receiver<Received>,
+pub(crate) struct MemoryFrameReceiver {
+    arrivals: Receiver<ReceivedFrame>,
     wake_ups: Receiver<()>,
     /// A guard that releases the server's address in the simulated network when it is dropped.
     _address: Option<Box<dyn Send>>,
 }
 
-/// Lets the simulated network deliver frames to one server's `MemoryInlet`.
+/// Lets the simulated network deliver frames to one server's `MemoryFrameReceiver`.
 #[derive(Clone, Debug)]
-pub(crate) struct Arrivals {
-    frames: Sender<Received>,
+pub(crate) struct ArrivalSender {
+    frames: Sender<ReceivedFrame>,
     #[cfg(test)]
     wake_ups: Receiver<()>,
 }
 
-/// Wakes the input thread while it is blocked in `MemoryInlet::wait`.
+/// Wakes the input thread while it is blocked in `MemoryFrameReceiver::wait`.
 pub(crate) struct MemoryWaker(Sender<()>);
 
-impl MemoryInlet {
-    pub(crate) fn new() -> (Self, MemoryWaker, Arrivals) {
+impl MemoryFrameReceiver {
+    pub(crate) fn new() -> (Self, MemoryWaker, ArrivalSender) {
         let (frames, arrivals) = unbounded();
         let (waker, wake_ups) = bounded(1);
-        let network = Arrivals {
+        let network = ArrivalSender {
             frames,
             #[cfg(test)]
             wake_ups: wake_ups.clone(),
         };
-        let inlet = Self { arrivals, wake_ups, _address: None };
-        (inlet, MemoryWaker(waker), network)
+        let frame_receiver = Self { arrivals, wake_ups, _address: None };
+        (frame_receiver, MemoryWaker(waker), network)
     }
 }
 
-impl Arrivals {
+impl ArrivalSender {
     /// Delivers a frame to the server. The frame is discarded if the server has stopped.
     pub(crate) fn put(&self, frame: Frame) {
-        let _ = self.frames.send(Received { frame: Ok(frame), authenticated: None });
+        let _ = self.frames.send(ReceivedFrame { frame: Ok(frame), authenticated: None });
     }
 
     /// Returns the number of unread frames.
@@ -172,13 +174,13 @@ impl Arrivals {
         self.frames.len()
     }
 
-    /// Clears the pending wake-up signal, as `Inlet::wait` would.
+    /// Clears the pending wake-up signal, as `FrameReceiver::wait` would.
     #[cfg(test)]
     pub(crate) fn take_wake_up(&self) {
         let _ = self.wake_ups.try_recv();
     }
 
-    /// Returns whether `Inlet::wait` would return at once, because a frame or a wake-up signal is
+    /// Returns whether `FrameReceiver::wait` would return at once, because a frame or a wake-up signal is
     /// pending.
     #[cfg(test)]
     pub(crate) fn is_ready(&self) -> bool {
@@ -186,8 +188,8 @@ impl Arrivals {
     }
 }
 
-impl Inlet for MemoryInlet {
-    fn receive(&mut self) -> io::Result<Option<Received>> {
+impl FrameReceiver for MemoryFrameReceiver {
+    fn receive(&mut self) -> io::Result<Option<ReceivedFrame>> {
         Ok(self.arrivals.try_recv().ok())
     }
 
@@ -202,7 +204,7 @@ impl Inlet for MemoryInlet {
     }
 }
 
-impl Waker for MemoryWaker {
+impl InputWaker for MemoryWaker {
     fn wake(&self) {
         // Sending fails if a wake-up is already pending, or if the receiver is gone. Neither case
         // needs another wake-up.

@@ -12,7 +12,7 @@ pub(crate) const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limits of a connection attempt. If the peer has several addresses, the limits apply to
 /// each address separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Timeouts {
+pub(crate) struct ConnectTimeouts {
     /// The time limit for the TCP handshake, which takes one round trip.
     pub(crate) connect: Duration,
     /// The time limit for the transport's own handshake, which follows the TCP handshake. It takes
@@ -20,7 +20,7 @@ pub(crate) struct Timeouts {
     pub(crate) handshake: Duration,
 }
 
-impl Timeouts {
+impl ConnectTimeouts {
     /// The time limits of the first attempt to connect. They are short, so that the attempt quickly
     /// moves on to the peer's next address if one address does not answer.
     pub(crate) const SHORTEST: Self = Self::seconds(1, 4);
@@ -44,4 +44,4 @@ impl Timeouts {
     }
 }
 
-const _: () = assert!(Timeouts::LONGEST.handshake.as_millis() < ACCEPT_TIMEOUT.as_millis());
+const _: () = assert!(ConnectTimeouts::LONGEST.handshake.as_millis() < ACCEPT_TIMEOUT.as_millis());

@@ -4,7 +4,7 @@
 //! input thread accepts, reads and decrypts. The output thread cannot wait for socket events, so
 //! the input thread also [watches](watcher) the outgoing sockets on its behalf.
 //!
-//! This module only does the socket I/O. The [`Acceptor`] decides which incoming connections are
+//! This module only does the socket I/O. The [`TlsAcceptor`] decides which incoming connections are
 //! kept open, and which one is read next.
 
 mod connection;
@@ -22,18 +22,18 @@ use crossbeam_channel::bounded;
 use mio::Poll;
 
 use self::connection::TlsOpener;
-use self::inlet::TlsInlet;
+use self::inlet::TlsFrameReceiver;
 use self::listener::Listener;
-use self::lookup::Lookup;
-use self::watcher::Watcher;
+use self::lookup::AddressLookup;
+use self::watcher::SocketWatcher;
 use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
-use crate::link::Limits;
+use crate::link::LinkLimits;
 use crate::open_files;
-use crate::transport::net::{Attempt, Launcher, NetOutlet};
-use crate::transport::tls::protocol::{Acceptor, PeerAddresses};
-use crate::transport::{Binding, Dialer, Outlet};
+use crate::transport::net::{AttemptLauncher, ConnectAttempt, NetFrameSender};
+use crate::transport::tls::protocol::{PeerAddresses, TlsAcceptor};
+use crate::transport::{Dialer, FrameSender, TransportBinding};
 
 /// Sets how many incoming handshakes may be in progress, in addition to one per peer. With 4 peers,
 /// for example, 256 + 4 may come from the peers' known addresses. Another 256 + 4 may come from all
@@ -47,54 +47,61 @@ const SPARE_SLOTS: usize = 256;
 pub(crate) fn listen(
     endpoint: &Endpoint,
     keys: &Arc<Keyring>,
-    limits: Limits,
-) -> io::Result<Binding> {
+    limits: LinkLimits,
+) -> io::Result<TransportBinding> {
     let poll = Poll::new()?;
     let (notify, notified) = bounded(1);
-    let watcher = Arc::new(Watcher::new(poll.registry().try_clone()?, notify.clone()));
+    let watcher = Arc::new(SocketWatcher::new(poll.registry().try_clone()?, notify.clone()));
     let addresses = PeerAddresses::default();
     let listener = Listener::bind(endpoint)?;
 
     let spare_slots = SPARE_SLOTS.min(open_files::limit() / 8);
-    let acceptor = Acceptor::new(
+    let acceptor = TlsAcceptor::new(
         Arc::clone(keys),
         addresses.clone(),
         limits.frames.max,
         spare_slots,
         Instant::now(),
     );
-    let lookup = Lookup::new(addresses.clone());
-    let inlet = TlsInlet::new(poll, listener, acceptor, lookup, Arc::clone(&watcher))?;
-    let waker = inlet.waker();
-    let launcher = Launcher::new(notify)?;
-    let dialer = TlsDialer { watcher, addresses, launcher, max_held: limits.max_held() };
-    Ok(Binding {
+    let lookup = AddressLookup::new(addresses.clone());
+    let frame_receiver =
+        TlsFrameReceiver::new(poll, listener, acceptor, lookup, Arc::clone(&watcher))?;
+    let waker = frame_receiver.waker();
+    let launcher = AttemptLauncher::new(notify)?;
+    let dialer =
+        TlsDialer { watcher, addresses, launcher, max_queued_bytes: limits.max_queued_bytes() };
+    Ok(TransportBinding {
         dialer: Box::new(dialer),
-        inlet: Box::new(inlet),
+        frame_receiver: Box::new(frame_receiver),
         waker: Box::new(waker),
         notified,
     })
 }
 
 struct TlsDialer {
-    watcher: Arc<Watcher>,
+    watcher: Arc<SocketWatcher>,
     addresses: PeerAddresses,
-    launcher: Launcher,
-    max_held: usize,
+    launcher: AttemptLauncher,
+    max_queued_bytes: usize,
 }
 
 impl Dialer for TlsDialer {
-    fn outlet(&self, peer: Pid, url: &Endpoint, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+    fn frame_sender(
+        &self,
+        peer: Pid,
+        url: &Endpoint,
+        keys: Option<&Arc<Keyring>>,
+    ) -> Box<dyn FrameSender> {
         self.addresses.set_url(peer, url);
         let opener = TlsOpener {
             peer,
             url: url.clone(),
             watcher: Arc::clone(&self.watcher),
             addresses: self.addresses.clone(),
-            max_held: self.max_held,
+            max_queued_bytes: self.max_queued_bytes,
         };
-        let attempt = Attempt::new(peer, url, Arc::new(opener), keys.cloned());
-        Box::new(NetOutlet::new(attempt, self.launcher.clone()))
+        let attempt = ConnectAttempt::new(peer, url, Arc::new(opener), keys.cloned());
+        Box::new(NetFrameSender::new(attempt, self.launcher.clone()))
     }
 }
 

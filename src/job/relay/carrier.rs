@@ -22,7 +22,7 @@ const BUSY_BYTES: u64 = 512 << 10;
 
 /// What the relay needs from a [`Server`] besides its mailbox. The simulation implements this
 /// without threads or sockets.
-pub(in crate::job) trait Carrier {
+pub(in crate::job) trait RelayServer {
     fn pid(&self) -> Pid;
     fn incarnation(&self) -> Incarnation;
     fn events(&self) -> &Receiver<Event>;
@@ -37,7 +37,7 @@ pub(in crate::job) trait Carrier {
     fn offer(&self, outbox: &Sender<Envelope>, envelope: Envelope) -> bool;
 }
 
-impl Carrier for Server {
+impl RelayServer for Server {
     fn pid(&self) -> Pid {
         self.pid()
     }

@@ -2,20 +2,20 @@
 
 use crossbeam_channel::Sender;
 
-use super::{Relay, Wakeup};
-use crate::job::protocol::Protocol;
+use super::{JobRelay, WakeupReason};
+use crate::job::protocol::JobProtocol;
 use crate::message::Envelope;
 
-impl<S> Relay<S> {
-    pub(in crate::job) fn protocol(&self) -> &Protocol {
+impl<S> JobRelay<S> {
+    pub(in crate::job) fn protocol(&self) -> &JobProtocol {
         &self.protocol
     }
 
-    /// Returns a `Wakeup` for the next envelope in the server's inbox, even if an earlier event is
-    /// pending. This simulates a race in `Relay::wait`, in which an event and an envelope both
+    /// Returns a `WakeupReason` for the next envelope in the server's inbox, even if an earlier event is
+    /// pending. This simulates a race in `JobRelay::wait`, in which an event and an envelope both
     /// arrive just after the check for events.
-    pub(in crate::job) fn wake_for_envelope(&self) -> Option<Wakeup> {
-        self.network.inbox.try_recv().ok().map(Wakeup::Envelope)
+    pub(in crate::job) fn wake_for_envelope(&self) -> Option<WakeupReason> {
+        self.network.inbox.try_recv().ok().map(WakeupReason::Envelope)
     }
 
     /// Returns the sender of the closure's inbox, unless that is closed.

@@ -8,10 +8,10 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender};
 use fastrand::Rng;
 
-use crate::diagnosis::{Clues, Condition, Diagnosis};
+use crate::diagnosis::{Diagnosis, Observations, PeerCondition};
 use crate::event::Event;
 use crate::id::{Incarnation, Pid};
-use crate::job::relay::Carrier;
+use crate::job::relay::RelayServer;
 use crate::job::sim::scenario::index;
 use crate::message::Envelope;
 use crate::server::Mailbox;
@@ -20,12 +20,12 @@ use crate::time::Time;
 
 /// The parts of a server that its relay owns.
 pub(super) struct ServerEnds {
-    pub(super) carrier: SimulatedCarrier,
+    pub(super) relay_server: SimulatedRelayServer,
     pub(super) mailbox: Mailbox,
     pub(super) status_outboxes: BTreeMap<Pid, Sender<Envelope>>,
 }
 
-pub(super) struct SimulatedCarrier {
+pub(super) struct SimulatedRelayServer {
     pub(super) pid: Pid,
     pub(super) incarnation: Incarnation,
     pub(super) events: Receiver<Event>,
@@ -40,7 +40,7 @@ pub(super) struct LinkReport {
     pub(super) is_busy: bool,
 }
 
-impl Carrier for SimulatedCarrier {
+impl RelayServer for SimulatedRelayServer {
     fn pid(&self) -> Pid {
         self.pid
     }
@@ -70,9 +70,9 @@ impl Carrier for SimulatedCarrier {
 
 /// Returns the diagnosis of a peer that is down.
 pub(super) fn diagnosis(peer: Pid, refused_for: Option<Duration>) -> Diagnosis {
-    let mut clues = Clues::new();
+    let mut observations = Observations::new();
     if refused_for.is_some() {
-        clues.note_attempt(Err(ConnectionFailure::Refused), refused_for, Time::START);
+        observations.note_attempt(Err(ConnectionFailure::Refused), refused_for, Time::START);
     }
-    clues.diagnose(peer, Condition::Down, None, Time::START)
+    observations.diagnose(peer, PeerCondition::Down, None, Time::START)
 }

@@ -15,9 +15,9 @@ use fastrand::Rng;
 
 use crate::event::{Event, ReturnReason};
 use crate::id::{Incarnation, Pid};
-use crate::job::sim::carrier::{LinkReport, ServerEnds, SimulatedCarrier, diagnosis};
+use crate::job::sim::carrier::{LinkReport, ServerEnds, SimulatedRelayServer, diagnosis};
 use crate::job::sim::scenario::{Fault, Scenario, includes, index, up_to};
-use crate::job::status::{Control, Status};
+use crate::job::status::{ControlMessage, JobStatus};
 use crate::job::{LINGER, wire};
 use crate::message::Envelope;
 use crate::server::Mailbox;
@@ -136,7 +136,7 @@ impl<'a> Network<'a> {
         let random = RefCell::new(random.fork());
         let peers = self.scenario.pids().filter(|&peer| peer != pid);
         ServerEnds {
-            carrier: SimulatedCarrier { pid, incarnation, events, links, random },
+            relay_server: SimulatedRelayServer { pid, incarnation, events, links, random },
             mailbox: Mailbox { outbox: outbox_sender, inbox: inbox_receiver },
             status_outboxes: peers.map(|peer| (peer, status_sender.clone())).collect(),
         }
@@ -371,7 +371,7 @@ fn excess_of_reason(control: &Envelope, limit: usize) -> usize {
         return 0;
     }
     match wire::decode_control(control) {
-        Some(Control::Status(Status { outcome: Some(Err(failure)), .. })) => {
+        Some(ControlMessage::Status(JobStatus { outcome: Some(Err(failure)), .. })) => {
             failure.reason_len().saturating_sub(limit)
         }
         _ => 0,

@@ -7,33 +7,33 @@ use crossbeam_channel::{Receiver, Sender};
 use fastrand::Rng;
 
 use crate::id::Pid;
-use crate::job::clock::Clock;
-use crate::job::error::Failure;
-use crate::job::protocol::{Protocol, Return, STUCK_TIME, Settings};
-use crate::job::relay::Relay;
-use crate::job::sim::carrier::{ServerEnds, SimulatedCarrier};
+use crate::job::clock::JobClock;
+use crate::job::error::JobFailure;
+use crate::job::protocol::{ClosureResult, JobProtocol, JobSettings, STUCK_TIME};
+use crate::job::relay::JobRelay;
+use crate::job::sim::carrier::{ServerEnds, SimulatedRelayServer};
 use crate::job::sim::closure::{Closure, Message, State};
 use crate::job::sim::scenario::{
     Fault, LONGEST_PAUSE, Reading, Scenario, TIMEOUT, includes, up_to,
 };
-use crate::job::status::{Manifest, Outcome, View};
+use crate::job::status::{JobManifest, JobOutcome, ProcessView};
 use crate::time::Time;
 
 pub(super) struct Process<'a> {
     scenario: &'a Scenario,
     pub(super) pid: Pid,
-    pub(super) manifest: Manifest,
+    pub(super) manifest: JobManifest,
     pub(super) fault: Option<Fault>,
     pub(super) started_at: Time,
-    clock: Clock,
+    clock: JobClock,
     paused_until: Time,
-    pub(super) relay: Relay<SimulatedCarrier>,
+    pub(super) relay: JobRelay<SimulatedRelayServer>,
     /// When the relay's wait times out.
     wakes_at: Time,
     beginning: Receiver<()>,
-    result_sender: Sender<Return>,
+    result_sender: Sender<ClosureResult>,
     pub(super) closure: Closure<'a>,
-    /// Whether the process has ever reached `Stage::Working`, in which its view is final.
+    /// Whether the process has ever reached `JobStage::Working`, in which its view is final.
     pub(super) has_begun: bool,
     pub(super) has_called_closure: bool,
     has_returned: bool,
@@ -41,7 +41,7 @@ pub(super) struct Process<'a> {
     /// blocked in `send`, and not reading its unread messages.
     pub(super) was_stuck_behind: BTreeSet<Pid>,
     /// What `run` has returned.
-    pub(super) result: Option<Outcome>,
+    pub(super) result: Option<JobOutcome>,
 }
 
 impl<'a> Process<'a> {
@@ -52,29 +52,29 @@ impl<'a> Process<'a> {
         fault: Option<Fault>,
         now: Time,
     ) -> Self {
-        let ServerEnds { carrier, mailbox, status_outboxes } = server_ends;
-        let SimulatedCarrier { pid, incarnation, .. } = carrier;
+        let ServerEnds { relay_server, mailbox, status_outboxes } = server_ends;
+        let SimulatedRelayServer { pid, incarnation, .. } = relay_server;
         let server = scenario.server(pid);
         let run_id = scenario.has_run_ids.then(|| round.to_string());
-        let mut manifest = Manifest { servers: scenario.pids().collect(), run_id };
+        let mut manifest = JobManifest { servers: scenario.pids().collect(), run_id };
         if fault == Some(Fault::OtherOrder) {
             manifest.servers.reverse();
         }
-        let settings = Settings {
+        let settings = JobSettings {
             manifest: manifest.clone(),
             sources: server.sources.clone(),
             timeout: TIMEOUT,
             allows_unread: matches!(server.reading, Reading::AtMost(_)),
         };
-        let protocol = Protocol::new(pid, incarnation, settings);
-        let (relay, ends) = Relay::new(protocol, carrier, mailbox, status_outboxes);
+        let protocol = JobProtocol::new(pid, incarnation, settings);
+        let (relay, ends) = JobRelay::new(protocol, relay_server, mailbox, status_outboxes);
         Self {
             scenario,
             pid,
             manifest,
             fault,
             started_at: now,
-            clock: Clock::default(),
+            clock: JobClock::default(),
             paused_until: now,
             relay,
             wakes_at: now,
@@ -89,11 +89,11 @@ impl<'a> Process<'a> {
         }
     }
 
-    pub(super) fn protocol(&self) -> &Protocol {
+    pub(super) fn protocol(&self) -> &JobProtocol {
         self.relay.protocol()
     }
 
-    pub(super) fn view(&self) -> &View {
+    pub(super) fn view(&self) -> &ProcessView {
         self.protocol().roster().view()
     }
 
@@ -138,22 +138,26 @@ impl<'a> Process<'a> {
     }
 
     fn report_result(&mut self) {
-        let failure = |reason: &str| Failure::new(self.pid, reason);
+        let failure = |reason: &str| JobFailure::new(self.pid, reason);
         let result = match self.closure.state {
             State::Running | State::Failing(_) | State::Crashed => return,
-            State::Succeeded => Return::Success,
-            State::Failed => Return::Failure(failure(&format!("failed: disk full{:200}", ""))),
-            State::OutOfMessages => Return::RecvError(failure("failed: disconnected channel")),
+            State::Succeeded => ClosureResult::Success,
+            State::Failed => {
+                ClosureResult::Failure(failure(&format!("failed: disk full{:200}", "")))
+            }
+            State::OutOfMessages => {
+                ClosureResult::RecvError(failure("failed: disconnected channel"))
+            }
         };
         self.has_returned = true;
         self.result_sender.send(result).unwrap();
     }
 
     fn note_waiting(&mut self, now: Time) {
-        let channels = self.relay.channels();
-        let Some(to) = channels.waiting_for else { return };
+        let mailbox_state = self.relay.mailbox_state();
+        let Some(to) = mailbox_state.waiting_for else { return };
         let is_reading = self.closure.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);
-        if is_reading || !channels.is_outbox_full || channels.unread == 0 {
+        if is_reading || !mailbox_state.is_outbox_full || mailbox_state.unread == 0 {
             return;
         }
         for server in self.scenario.pids() {

@@ -16,7 +16,7 @@ use crate::job::sim::process::Process;
 use crate::job::sim::scenario::{
     Expectation, Fault, Reading, Scenario, TIMEOUT, includes, index, up_to,
 };
-use crate::job::status::Outcome;
+use crate::job::status::JobOutcome;
 use crate::time::Time;
 
 /// A process that runs for longer than this counts as hanging. A correct process may wait for the
@@ -50,7 +50,7 @@ struct Supervisor {
     starts: usize,
     round: u32,
     retries: u32,
-    results: Vec<Outcome>,
+    results: Vec<JobOutcome>,
 }
 
 impl<'a> World<'a> {
@@ -179,7 +179,7 @@ impl<'a> World<'a> {
     }
 
     /// Ends a process, and plans the next round or a retry.
-    fn conclude(&mut self, pid: Pid, result: Outcome) {
+    fn conclude(&mut self, pid: Pid, result: JobOutcome) {
         trace(self.now, format_args!("server {pid} returns {result:?}"));
         self.network.shut_down(pid, self.now);
         let supervisor = &mut self.supervisors[index(pid)];

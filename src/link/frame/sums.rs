@@ -13,9 +13,9 @@ const PIECE: usize = FrameSizes::DEFAULT.max;
 /// checksum, and those for the other peers reuse it. A fragment that does not match a piece exactly
 /// gets its checksum computed anew for each peer.
 ///
-/// The cache is not part of a payload's content, so any two `SharedSums` compare as equal.
+/// The cache is not part of a payload's content, so any two `ChecksumCache` compare as equal.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SharedSums {
+pub(crate) struct ChecksumCache {
     /// `None` if the sums are not shared.
     pieces: Option<Arc<[OnceLock<u32>]>>,
     /// The piece at which the body of this payload or fragment begins.
@@ -23,7 +23,7 @@ pub(crate) struct SharedSums {
     first: u32,
 }
 
-impl SharedSums {
+impl ChecksumCache {
     pub(crate) const NONE: Self = Self { pieces: None, first: 0 };
 
     /// Returns the cache for a whole body of `len` bytes.
@@ -51,15 +51,15 @@ impl SharedSums {
     }
 }
 
-impl PartialEq for SharedSums {
+impl PartialEq for ChecksumCache {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for SharedSums {}
+impl Eq for ChecksumCache {}
 
-impl Hash for SharedSums {
+impl Hash for ChecksumCache {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -70,25 +70,25 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::link::frame::{Kind, Payload};
+    use crate::link::frame::{Payload, PayloadKind};
 
     #[test]
     fn each_piece_is_summed_once_and_any_other_fragment_gets_its_own_sum() {
         let len = 2 * PIECE + 100;
         let body: Bytes = (0..len).map(|index| (index / 999) as u8).collect();
-        let whole = Payload::fragment(Kind::Batch { envelopes: 1 }, len as u32, body);
-        let payload = Payload { sums: SharedSums::new(len), ..whole };
+        let whole = Payload::fragment(PayloadKind::Batch { envelopes: 1 }, len as u32, body);
+        let payload = Payload { checksums: ChecksumCache::new(len), ..whole };
         let count_sums = |cuts: &[(usize, usize)]| {
-            let sums = Cell::new(0);
+            let checksums = Cell::new(0);
             let sum = |body: &[u8]| {
-                sums.set(sums.get() + 1);
+                checksums.set(checksums.get() + 1);
                 crc32fast::hash(body)
             };
             for &(offset, max) in cuts {
-                let Payload { body, sums, .. } = payload.slice(offset, max);
-                assert_eq!(sums.of(&body, sum), crc32fast::hash(&body), "at {offset}");
+                let Payload { body, checksums, .. } = payload.slice(offset, max);
+                assert_eq!(checksums.of(&body, sum), crc32fast::hash(&body), "at {offset}");
             }
-            sums.get()
+            checksums.get()
         };
         let pieces = [(0, PIECE), (PIECE, PIECE), (2 * PIECE, PIECE)];
         assert_eq!(count_sums(&pieces), 3);

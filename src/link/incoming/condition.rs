@@ -1,18 +1,18 @@
 //! Decides from a peer's frames whether the peer is available, and if not, why.
 
-use super::Incoming;
+use super::IncomingLink;
 use super::detector::LastContact;
-use super::process::Process;
-use crate::diagnosis::{Condition, Contact};
-use crate::link::Presence;
-use crate::link::frame::{InboxState, Phase};
+use super::process::PeerProcess;
+use crate::diagnosis::{ContactStatus, PeerCondition};
+use crate::link::PeerPresence;
+use crate::link::frame::{InboxState, ServerPhase};
 
-impl Incoming {
+impl IncomingLink {
     /// Returns whether the peer's current process has announced that it is leaving because its
     /// work is done, rather than because it was stopped.
     pub(crate) fn has_finished_sending(&self) -> bool {
-        let goodbye = self.process.as_ref().and_then(Process::standing_goodbye);
-        goodbye.is_some_and(|goodbye| goodbye.phase == Phase::Finished)
+        let goodbye = self.process.as_ref().and_then(PeerProcess::standing_goodbye);
+        goodbye.is_some_and(|goodbye| goodbye.phase == ServerPhase::Finished)
     }
 
     /// Returns whether the peer cannot send to this server, although it has not finished sending.
@@ -28,11 +28,11 @@ impl Incoming {
     pub(crate) fn cannot_send(&self) -> bool {
         match self.presence() {
             _ if self.has_finished_sending() => false,
-            Presence::Awaited => self.detector.was_absent(),
-            Presence::Up | Presence::OneWay | Presence::Left => {
+            PeerPresence::Awaited => self.detector.was_absent(),
+            PeerPresence::Up | PeerPresence::OneWay | PeerPresence::Left => {
                 self.is_disconnected() || self.is_unreached_since_start()
             }
-            Presence::Down | Presence::Gone => true,
+            PeerPresence::Down | PeerPresence::Gone => true,
         }
     }
 
@@ -49,9 +49,9 @@ impl Incoming {
 
     /// Returns the facts that help to explain why the peer is unavailable: its condition, and when
     /// frames last got through in each direction.
-    pub(crate) fn contact(&self) -> Contact {
+    pub(crate) fn contact(&self) -> ContactStatus {
         let LastContact { heard_at, confirmed_at } = self.detector.actual_contact();
-        Contact {
+        ContactStatus {
             condition: self.condition(),
             heard_at,
             confirmed_at,
@@ -67,29 +67,30 @@ impl Incoming {
     }
 
     /// Returns in which way the peer is unavailable, or `None` if it is available.
-    fn condition(&self) -> Option<Condition> {
+    fn condition(&self) -> Option<PeerCondition> {
         let presence = self.presence();
-        let Some(process) = self.process.as_ref().filter(|_| presence != Presence::Awaited) else {
-            return Some(Condition::NeverAnswered);
+        let Some(process) = self.process.as_ref().filter(|_| presence != PeerPresence::Awaited)
+        else {
+            return Some(PeerCondition::NeverAnswered);
         };
         let inbox = process.received_ack.inbox;
         let goodbye = process.standing_goodbye().map(|goodbye| goodbye.phase);
-        if inbox == InboxState::Removed || goodbye == Some(Phase::Running) {
-            return Some(Condition::Removed);
+        if inbox == InboxState::Removed || goodbye == Some(ServerPhase::Running) {
+            return Some(PeerCondition::Removed);
         }
         // Check for a broken link first. A peer that hears nothing from this server may give up and
-        // exit. Reporting only that exit (`Condition::Stopped`) would hide the real cause.
+        // exit. Reporting only that exit (`PeerCondition::Stopped`) would hide the real cause.
         if self.detector.lacks_confirmation() || self.is_unreached_since_start() {
             let is_heard = presence.is_heard() && !self.is_disconnected();
-            return Some(if is_heard { self.unconfirmed_condition() } else { Condition::Down });
+            return Some(if is_heard { self.unconfirmed_condition() } else { PeerCondition::Down });
         }
         let has_closed_inbox = inbox != InboxState::Open;
         match goodbye {
-            Some(Phase::Finished) if has_closed_inbox => Some(Condition::Finished),
-            Some(Phase::Stopping) => Some(Condition::Stopped),
-            _ if self.is_disconnected() => Some(Condition::Stopped),
-            _ if !presence.is_heard() => Some(Condition::Down),
-            _ if has_closed_inbox => Some(Condition::InboxClosed),
+            Some(ServerPhase::Finished) if has_closed_inbox => Some(PeerCondition::Finished),
+            Some(ServerPhase::Stopping) => Some(PeerCondition::Stopped),
+            _ if self.is_disconnected() => Some(PeerCondition::Stopped),
+            _ if !presence.is_heard() => Some(PeerCondition::Down),
+            _ if has_closed_inbox => Some(PeerCondition::InboxClosed),
             _ if !process.knows_this_process => Some(self.unconfirmed_condition()),
             _ => None,
         }
@@ -97,13 +98,13 @@ impl Incoming {
 
     /// Returns the condition of a peer that is heard, but does not confirm this server's frames.
     /// That is normal for a new process, until this server has had time to connect to it.
-    fn unconfirmed_condition(&self) -> Condition {
+    fn unconfirmed_condition(&self) -> PeerCondition {
         if self.detector.lacks_confirmation() {
-            Condition::OneWay
+            PeerCondition::OneWay
         } else if self.replaced.is_empty() {
-            Condition::NewlyUp
+            PeerCondition::NewlyUp
         } else {
-            Condition::Restarted
+            PeerCondition::Restarted
         }
     }
 

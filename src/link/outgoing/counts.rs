@@ -6,7 +6,7 @@ use crate::stats::PeerStats;
 /// The statistics of one stream. Fields whose names end in `_bytes` count bytes, and all others
 /// count envelopes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Counts {
+pub(super) struct StreamCounts {
     pub(super) accepted: u64,
     pub(super) queued: u64,
     pub(super) in_flight: u64,
@@ -18,7 +18,7 @@ pub(super) struct Counts {
     pub(super) resent: u64,
 }
 
-impl Counts {
+impl StreamCounts {
     pub(super) fn accept(&mut self, payload: &Payload) {
         self.accepted += payload.envelopes();
         self.accepted_bytes += payload.len() as u64;

@@ -1,10 +1,10 @@
 //! Follows the envelopes for which a flush waits, until they have entered the peer's inbox.
 
-use super::capacity::Availability;
+use super::capacity::PeerAvailability;
 use super::peer::PeerView;
-use super::send_queue::Class;
-use super::streams::Streams;
-use crate::link::frame::{STREAMS, Sequence, StreamId};
+use super::send_queue::EnvelopeClass;
+use super::streams::SendStreams;
+use crate::link::frame::{STREAMS, SequenceNumber, StreamId};
 use crate::time::Time;
 
 /// The point in a stream up to which a flush waits: the newest payloads with an ordinary envelope
@@ -13,32 +13,37 @@ use crate::time::Time;
 pub(crate) struct StreamMark {
     pub(super) stream: StreamId,
     /// The newest payload with an ordinary envelope, if there is one.
-    ordinary: Option<Sequence>,
+    ordinary: Option<SequenceNumber>,
     /// The newest payload with an ordinary envelope or a response.
-    newest: Sequence,
+    newest: SequenceNumber,
 }
 
 impl StreamMark {
     /// Marks the ordinary envelopes and the responses that the stream holds now. Returns `None` if
     /// all of them have entered the peer's inbox.
-    pub(crate) fn new(streams: &Streams, stream: StreamId) -> Option<Self> {
+    pub(crate) fn new(streams: &SendStreams, stream: StreamId) -> Option<Self> {
         if stream == StreamId::QUESTIONS {
             return None;
         }
         let queue = &streams[stream];
-        let newest = queue.newest_unacknowledged(Class::WithoutOrReturn)?;
-        Some(Self { stream, ordinary: queue.newest_unacknowledged(Class::Ordinary), newest })
+        let newest = queue.newest_unacknowledged(EnvelopeClass::WithoutOrReturn)?;
+        Some(Self {
+            stream,
+            ordinary: queue.newest_unacknowledged(EnvelopeClass::Ordinary),
+            newest,
+        })
     }
 
     /// Returns whether an envelope up to the mark must still enter the peer's inbox. Those that
     /// were returned to the sender do not count, and responses count only while they are
     /// [awaited](Self::awaits_responses).
-    pub(crate) fn is_pending(self, streams: &Streams, peer: &PeerView, now: Time) -> bool {
+    pub(crate) fn is_pending(self, streams: &SendStreams, peer: &PeerView, now: Time) -> bool {
         let queue = &streams[self.stream];
-        if self.ordinary.is_some_and(|newest| !queue.has_entered(Class::Ordinary, newest)) {
+        if self.ordinary.is_some_and(|newest| !queue.has_entered(EnvelopeClass::Ordinary, newest)) {
             return true;
         }
-        Self::awaits_responses(peer, now) && !queue.has_entered(Class::WithoutOrReturn, self.newest)
+        Self::awaits_responses(peer, now)
+            && !queue.has_entered(EnvelopeClass::WithoutOrReturn, self.newest)
     }
 
     /// Returns whether a flush waits for responses, which it does only while the peer is up with an
@@ -46,7 +51,7 @@ impl StreamMark {
     /// never come back. For example, a client often exits after it has received its answer, but
     /// before it has acknowledged that answer.
     pub(crate) fn awaits_responses(peer: &PeerView, now: Time) -> bool {
-        peer.availability(now) == Availability::Receiving
+        peer.availability(now) == PeerAvailability::Receiving
     }
 }
 
@@ -55,12 +60,12 @@ impl StreamMark {
 /// One request per payload suffices, because reminders follow if the request is lost. With one
 /// request per flush, a program that flushes in a loop could fill a slow link with requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct RequestedMarks([Option<Sequence>; STREAMS]);
+pub(super) struct RequestedMarks([Option<SequenceNumber>; STREAMS]);
 
 impl RequestedMarks {
     /// Returns whether to request an acknowledgement for `mark`: all payloads up to the mark have
     /// been sent, and no earlier request covers them.
-    pub(super) fn is_due(&self, mark: StreamMark, streams: &Streams) -> bool {
+    pub(super) fn is_due(&self, mark: StreamMark, streams: &SendStreams) -> bool {
         let is_sent = streams[mark.stream].next().sequence > mark.newest;
         is_sent && self.0[mark.stream] < Some(mark.newest)
     }

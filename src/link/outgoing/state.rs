@@ -49,7 +49,7 @@ impl LinkState {
             // The peer's new process has not heard that no more messages follow, so tell it too.
             (Closed, PeerRestarted) => Closing,
             // No event undoes a removal. If the peer is added back to the configuration,
-            // `Outgoing::revive` creates a new link instead.
+            // `OutgoingLink::revive` creates a new link instead.
             (_, Remove) => Closing,
             (state, _) => state,
         }

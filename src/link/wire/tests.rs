@@ -12,7 +12,7 @@ use crate::message::Envelope;
 use crate::tests::fixtures::{OWN, PEER, ends, for_each_seed, header, pack, process};
 
 fn any_envelope(rng: &mut Rng) -> Envelope {
-    let delivery = Delivery::from_wire(rng.u8(..));
+    let delivery = DeliveryOptions::from_wire(rng.u8(..));
     // An id often equals the previous one, or follows it.
     let ids = [0, 1, 2, i64::MAX, i64::MIN, rng.i64(..)];
     Envelope {
@@ -23,7 +23,9 @@ fn any_envelope(rng: &mut Rng) -> Envelope {
         msg_id: rng.choice(ids).unwrap(),
         msg: (0..rng.usize(..40)).map(|_| rng.u8(..)).collect(),
         delivery,
-        role: rng.choice([Role::MESSAGE, Role::QUESTION, Role::ANSWER]).unwrap(),
+        role: rng
+            .choice([EnvelopeRole::MESSAGE, EnvelopeRole::QUESTION, EnvelopeRole::ANSWER])
+            .unwrap(),
     }
 }
 
@@ -36,7 +38,7 @@ fn any_payload(rng: &mut Rng) -> Payload {
     match rng.u8(..5) {
         0 => Payload::HEARTBEAT,
         1 => Payload::GOODBYE,
-        2 => Payload::single(Kind::Single { to, msg_id, role }, Delivery::NONE, msg),
+        2 => Payload::single(PayloadKind::Single { to, msg_id, role }, DeliveryOptions::NONE, msg),
         3 => pack(&any_envelopes(rng)),
         _ => split(pack(&any_envelopes(rng)), |slot| slot.length % 2 == 0).kept,
     }
@@ -44,12 +46,14 @@ fn any_payload(rng: &mut Rng) -> Payload {
 
 /// Returns a frame with any flags, and a payload or a fragment of one.
 fn any_frame(rng: &mut Rng) -> Frame {
-    let mut header = Header {
+    let mut header = FrameHeader {
         to: PEER,
         stream: StreamId::from_wire(rng.u8(..STREAMS as u8)).unwrap(),
-        missed: Missed { all: rng.u64(1 << 32..), ordinary: rng.u32(..).into() },
+        missed: MissedCounts { all: rng.u64(1 << 32..), ordinary: rng.u32(..).into() },
         wants_ack: rng.bool(),
-        phase: rng.choice([Phase::Running, Phase::Stopping, Phase::Finished]).unwrap(),
+        phase: rng
+            .choice([ServerPhase::Running, ServerPhase::Stopping, ServerPhase::Finished])
+            .unwrap(),
         settled: rng.bool(),
         resumed: rng.bool(),
         urgent: rng.bool(),
@@ -72,7 +76,7 @@ fn decoding_reverses_encoding() {
     for_each_seed(|rng| {
         let mut frame = any_frame(rng);
         let header = encode_header(&frame.header, &frame.payload);
-        if matches!(frame.payload.kind, Kind::Batch { .. }) {
+        if matches!(frame.payload.kind, PayloadKind::Batch { .. }) {
             frame.payload.last_slots = LastSlots::NONE;
         }
         assert_eq!(decode(&header, frame.payload.body.clone()), Ok(frame));
@@ -83,7 +87,7 @@ fn decoding_reverses_encoding() {
 fn returned_envelopes_equal_the_sent_ones_but_are_addressed_to_the_peer() {
     for_each_seed(|rng| {
         let sent = any_envelopes(rng);
-        let returned = Envelopes::returned(pack(&sent), ends(), Some(process(2)));
+        let returned = EnvelopeIter::returned(pack(&sent), ends(), Some(process(2)));
         let all_fields = |it: Envelope| (it.incarnation, it.bound_to, it.delivery, it.role, it);
         let expected = sent.into_iter().map(|it| Envelope { to: PEER.into(), ..it });
         assert!(returned.map(all_fields).eq(expected.map(all_fields)));
@@ -101,11 +105,14 @@ fn envelopes_keep_their_slots_when_others_are_taken_out() {
         let expected = sent[entered..].iter().filter(|it| !is_taken(it.msg.len())).cloned();
         let expected: Vec<_> = expected.collect();
 
-        let mut resumed = Envelopes::received(kept.clone(), OWN, process(7), PEER);
+        let mut resumed = EnvelopeIter::received(kept.clone(), OWN, process(7), PEER);
         resumed.skip_to(entered as u32);
         assert_eq!(resumed.collect::<Vec<_>>(), expected);
         let rest = split(kept, |slot| (slot.index as usize) < entered).kept;
-        assert_eq!(Envelopes::received(rest, OWN, process(7), PEER).collect::<Vec<_>>(), expected);
+        assert_eq!(
+            EnvelopeIter::received(rest, OWN, process(7), PEER).collect::<Vec<_>>(),
+            expected
+        );
     });
 }
 
@@ -113,12 +120,12 @@ fn envelopes_keep_their_slots_when_others_are_taken_out() {
 fn received_envelopes_show_their_options_and_roles() {
     for_each_seed(|rng| {
         let sent = any_envelopes(rng);
-        let received: Vec<_> = Envelopes::received(pack(&sent), OWN, process(7), PEER).collect();
+        let received: Vec<_> = EnvelopeIter::received(pack(&sent), OWN, process(7), PEER).collect();
         assert_eq!(received, sent);
         for (received, sent) in received.iter().zip(&sent) {
             assert_eq!(received.delivery, sent.delivery);
             assert_eq!(received.is_question(), sent.is_question());
-            assert_eq!(received.role.answers(), sent.role == Role::ANSWER);
+            assert_eq!(received.role.answers(), sent.role == EnvelopeRole::ANSWER);
             assert_eq!(received.role.to_wire(), 0, "a received role is not sent again");
         }
     });
@@ -139,7 +146,10 @@ fn corrupt_frame_does_no_harm() {
             bytes[7] &= 0x0f;
             assert_eq!(bytes, encode_header(&header, &payload));
             let claimed = payload.envelopes();
-            assert_eq!(Envelopes::received(payload, OWN, process(1), PEER).count() as u64, claimed);
+            assert_eq!(
+                EnvelopeIter::received(payload, OWN, process(1), PEER).count() as u64,
+                claimed
+            );
         }
     });
 }
@@ -192,9 +202,9 @@ fn heartbeat_and_goodbye_with_invalid_fields_are_rejected() {
 
 #[test]
 fn arrival_beyond_the_last_sequence_is_rejected() {
-    let last = Sequence::FIRST.plus(usize::MAX);
+    let last = SequenceNumber::FIRST.plus(usize::MAX);
     let mut header = header(5);
-    header.acknowledgement.streams[0] = Progress::up_to(Position::start_of(last));
+    header.acknowledgement.streams[0] = StreamProgress::up_to(StreamPosition::start_of(last));
     let mut bytes = encode_header(&header, &Payload::HEARTBEAT);
     assert!(decode(&bytes, Bytes::new()).is_ok());
     // One payload waits for the inbox.
@@ -220,11 +230,11 @@ fn goodbye_with_a_body_is_rejected() {
 #[test]
 fn fragment_outside_its_payload_is_rejected() {
     let decode_at = |offset: u32, body: &'static [u8], len: u32| {
-        let kind = Kind::Batch { envelopes: 1 };
+        let kind = PayloadKind::Batch { envelopes: 1 };
         let body = Bytes::from_static(body);
         let payload = Payload { whole_len: len, body, ..Payload::empty(kind) };
-        let position = Position { offset, ..header(5).position };
-        let header = encode_header(&Header { position, ..header(5) }, &payload);
+        let position = StreamPosition { offset, ..header(5).position };
+        let header = encode_header(&FrameHeader { position, ..header(5) }, &payload);
         decode(&header, payload.body).map(|frame| frame.payload.len())
     };
     assert_eq!(decode_at(7, b"abc", 10), Ok(3));
@@ -280,10 +290,11 @@ fn small_batch_after_a_large_one_takes_little_memory() {
 
 #[test]
 fn envelope_is_never_both_question_and_answer() {
-    let both = Role::QUESTION.to_wire() | Role::ANSWER.to_wire();
-    assert_eq!(Role::from_wire(both), None);
-    assert_eq!(Role::from_wire(!both), Some(Role::MESSAGE));
-    let envelope = Envelope { role: Role::QUESTION, ..Envelope::to(Pid::new(2), "who leads?") };
+    let both = EnvelopeRole::QUESTION.to_wire() | EnvelopeRole::ANSWER.to_wire();
+    assert_eq!(EnvelopeRole::from_wire(both), None);
+    assert_eq!(EnvelopeRole::from_wire(!both), Some(EnvelopeRole::MESSAGE));
+    let envelope =
+        Envelope { role: EnvelopeRole::QUESTION, ..Envelope::to(Pid::new(2), "who leads?") };
     let mut body = pack(&[envelope]).body.to_vec();
     body[0] |= both;
     assert_eq!(decode_batch(body.into()), None);

@@ -13,7 +13,7 @@ use super::{Asker, with_diagnosis};
 use crate::id::Pid;
 use crate::message::{Envelope, to_json};
 use crate::no_answer::NoAnswer;
-use crate::threads::questions::{Questions, SetId};
+use crate::threads::questions::{CallSetId, SharedCallTable};
 use crate::wait;
 
 type KeyedResult<K> = (K, Result<Envelope, NoAnswer>);
@@ -53,14 +53,15 @@ impl Asker {
     /// ```
     #[doc(alias = "quorum", alias = "pipeline")]
     pub fn calls<K: Send + 'static>(&self) -> (Caller<K>, Results<K>) {
-        let set = self.questions.lock().open_set();
+        let set = self.call_table.lock().open_set();
         // The channel needs no bound of its own, because it gets only one result for each call that
         // the application starts.
         let (results, receiver) = unbounded();
-        let interest = Arc::new(Interest { set, questions: Arc::clone(&self.questions) });
+        let abandon_guard =
+            Arc::new(AbandonOnDrop { set, call_table: Arc::clone(&self.call_table) });
         let set =
-            Arc::new(Set { id: set, asker: self.clone(), results, detached: OnceLock::new() });
-        let results = Results { interest, receiver, set: Arc::downgrade(&set) };
+            Arc::new(CallSet { id: set, asker: self.clone(), results, detached: OnceLock::new() });
+        let results = Results { abandon_guard, receiver, set: Arc::downgrade(&set) };
         (Caller(set), results)
     }
 }
@@ -68,17 +69,17 @@ impl Asker {
 /// Starts calls without waiting for them, from any number of threads. [`Asker::calls`] returns one.
 ///
 /// Like an asker, a caller counts as an outbox, and so does each of its calls until it ends.
-pub struct Caller<K>(Arc<Set<K>>);
+pub struct Caller<K>(Arc<CallSet<K>>);
 
 /// The state that a `Caller` shares with its clones and its open calls. The `results` channel
 /// disconnects once all those callers are dropped and all those calls have ended.
-struct Set<K> {
-    id: SetId,
+struct CallSet<K> {
+    id: CallSetId,
     asker: Asker,
     results: Sender<KeyedResult<K>>,
-    /// Set by `Results::detach`. Holding the `Interest` here keeps the calls from being abandoned
+    /// Set by `Results::detach`. Holding the `AbandonOnDrop` here keeps the calls from being abandoned
     /// when the `Results` are dropped.
-    detached: OnceLock<Arc<Interest>>,
+    detached: OnceLock<Arc<AbandonOnDrop>>,
 }
 
 impl<K: Send + 'static> Caller<K> {
@@ -105,8 +106,8 @@ impl<K: Send + 'static> Caller<K> {
             // being abandoned. Nobody wants the result then.
             let _ = set.results.send((key, with_diagnosis(result, &set.asker.monitor)));
         };
-        let Asker { questions, on_absence, .. } = &self.0.asker;
-        questions.start(Some(self.0.id), peers, *on_absence, msg.into(), timeout, on_result);
+        let Asker { call_table, on_absence, .. } = &self.0.asker;
+        call_table.start(Some(self.0.id), peers, *on_absence, msg.into(), timeout, on_result);
     }
 
     /// Works like [`start`](Self::start), but sends the question as JSON.
@@ -152,9 +153,9 @@ impl<K> fmt::Debug for Caller<K> {
 #[must_use = "dropping the results abandons the calls"]
 pub struct Results<K> {
     /// This field comes first, so that the calls are abandoned before their channel is gone.
-    interest: Arc<Interest>,
+    abandon_guard: Arc<AbandonOnDrop>,
     receiver: Receiver<KeyedResult<K>>,
-    set: Weak<Set<K>>,
+    set: Weak<CallSet<K>>,
 }
 
 impl<K: Copy> Results<K> {
@@ -173,7 +174,7 @@ impl<K: Copy> Results<K> {
     /// destructor that blocks or panics.
     pub fn detach(self) {
         if let Some(set) = self.set.upgrade() {
-            set.detached.get_or_init(|| self.interest);
+            set.detached.get_or_init(|| self.abandon_guard);
         }
     }
 }
@@ -181,14 +182,14 @@ impl<K: Copy> Results<K> {
 /// A guard that abandons a `Caller`'s calls when it is dropped, normally with the last clone of the
 /// `Results`. The results channel cannot do this job: its `Sender` notices a dropped `Receiver`
 /// only when it sends a result, and by then the waiting questions might have been sent.
-struct Interest {
-    set: SetId,
-    questions: Arc<Questions>,
+struct AbandonOnDrop {
+    set: CallSetId,
+    call_table: Arc<SharedCallTable>,
 }
 
-impl Drop for Interest {
+impl Drop for AbandonOnDrop {
     fn drop(&mut self) {
-        self.questions.abandon(self.set);
+        self.call_table.abandon(self.set);
     }
 }
 
@@ -202,8 +203,12 @@ impl<K> Deref for Results<K> {
 
 impl<K> Clone for Results<K> {
     fn clone(&self) -> Self {
-        let Self { interest, receiver, set } = self;
-        Self { interest: Arc::clone(interest), receiver: receiver.clone(), set: Weak::clone(set) }
+        let Self { abandon_guard, receiver, set } = self;
+        Self {
+            abandon_guard: Arc::clone(abandon_guard),
+            receiver: receiver.clone(),
+            set: Weak::clone(set),
+        }
     }
 }
 

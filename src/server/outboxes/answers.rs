@@ -25,11 +25,11 @@ pub(crate) struct AnswerOutbox {
     channel: Sender<Envelope>,
     /// The outbox always accepts this many answers, however large they are.
     min_answers: usize,
-    queued: Mutex<Queued>,
+    queued: Mutex<QueuedAnswerSizes>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Response {
+pub(crate) enum ResponseKind {
     Answer,
     /// A refusal or a decline.
     Refusal,
@@ -38,7 +38,7 @@ pub(crate) enum Response {
 /// Tracks the sizes of the answers that may still be in the outbox's channel, so that their total
 /// can be limited.
 #[derive(Debug, Default)]
-struct Queued {
+struct QueuedAnswerSizes {
     /// For each answer, oldest first: its size in bytes, and whether it is one of the
     /// `SPARE_REFUSALS` that a full outbox accepts.
     entries: VecDeque<(usize, bool)>,
@@ -57,13 +57,13 @@ impl AnswerOutbox {
     pub(crate) fn try_send(
         &self,
         mut answer: Envelope,
-        response: Response,
+        response: ResponseKind,
     ) -> Result<(), TrySendError<Envelope>> {
         let mut queued = self.queued.lock();
         queued.keep_newest(self.channel.len());
         let has_many = queued.entries.len() >= self.min_answers;
         let is_full = has_many && queued.bytes >= MIN_BYTES;
-        if is_full && (response == Response::Answer || queued.spares == SPARE_REFUSALS) {
+        if is_full && (response == ResponseKind::Answer || queued.spares == SPARE_REFUSALS) {
             return Err(TrySendError::Full(answer));
         }
         if has_many {
@@ -80,7 +80,7 @@ impl AnswerOutbox {
     }
 }
 
-impl Queued {
+impl QueuedAnswerSizes {
     /// Forgets the sizes of answers that have left the channel. `count` is the number of answers
     /// still in the channel, which are always the newest ones.
     fn keep_newest(&mut self, count: usize) {
@@ -104,7 +104,7 @@ mod tests {
     fn fill(outbox: &AnswerOutbox, bytes: usize) -> usize {
         let msg = Bytes::from(vec![0; bytes]);
         let mut sent = 0;
-        while outbox.try_send(Envelope::to(PEER, msg.clone()), Response::Answer).is_ok() {
+        while outbox.try_send(Envelope::to(PEER, msg.clone()), ResponseKind::Answer).is_ok() {
             sent += 1;
         }
         sent
@@ -123,7 +123,7 @@ mod tests {
     fn a_full_outbox_accepts_a_limited_number_of_refusals_however_many_answers_fill_it() {
         let (sender, receiver) = unbounded();
         let outbox = AnswerOutbox::new(sender, 4);
-        let refuse = || outbox.try_send(Envelope::to(PEER, "no"), Response::Refusal).ok();
+        let refuse = || outbox.try_send(Envelope::to(PEER, "no"), ResponseKind::Refusal).ok();
         for answer_bytes in [16 << 20, 500] {
             fill(&outbox, answer_bytes);
             assert_eq!(std::iter::from_fn(refuse).count(), SPARE_REFUSALS);
@@ -143,7 +143,7 @@ mod tests {
         let outbox = AnswerOutbox::new(sender, 4);
         let batches: Vec<_> = (0..100).map(|_| Bytes::from(vec![0; 1_000])).collect();
         for batch in &batches {
-            outbox.try_send(Envelope::to(PEER, batch.slice(..10)), Response::Answer).unwrap();
+            outbox.try_send(Envelope::to(PEER, batch.slice(..10)), ResponseKind::Answer).unwrap();
         }
         assert_eq!(batches.iter().filter(|batch| !batch.is_unique()).count(), 4);
     }

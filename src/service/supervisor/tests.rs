@@ -7,14 +7,14 @@ use crate::service::stop::Stop;
 use crate::service::tasks::Task;
 use crate::testing::Network;
 use crate::tests::fixtures::{OWN, PEER, loud_warnings};
-use crate::threads::drain::Holdup;
+use crate::threads::drain::BlockingPeer;
 use crate::{Config, Envelope, Mailbox, Server};
 
 const HOUR: Duration = Duration::from_hours(1);
 
 /// A service that drains, and a peer whose inbox holds one message.
 struct Stage {
-    shared: Shared,
+    shared: SharedServiceState,
     peer_mailbox: Mailbox,
     _peer: Server,
 }
@@ -27,13 +27,17 @@ impl Stage {
         let (mailbox, server) = builder(OWN).start().unwrap();
         let (peer_mailbox, peer) = builder(PEER).inbox_capacity(1).start().unwrap();
         server.drainer().begin(None);
-        Self { shared: Shared::new(mailbox, server, stop, false), peer_mailbox, _peer: peer }
+        Self {
+            shared: SharedServiceState::new(mailbox, server, stop, false),
+            peer_mailbox,
+            _peer: peer,
+        }
     }
 
-    fn watch(&self) -> Watch<'_> {
+    fn driver(&self) -> WatchdogDriver<'_> {
         let shared = &self.shared;
         let log = StopLog::begin(shared, None);
-        Watch { shared, log, stopwatch: Instant::now(), watchdog: Watchdog::new(None) }
+        WatchdogDriver { shared, log, stopwatch: Instant::now(), watchdog: Watchdog::new(None) }
     }
 
     /// Fails the service. Its closure has served, and saves until the guard is dropped.
@@ -45,20 +49,20 @@ impl Stage {
 }
 
 /// Returns the first alarm within this time, and when it comes.
-fn next_alarm(watch: &mut Watch, limit: Duration) -> Option<(Duration, Alarm)> {
-    let began = watch.stopwatch;
+fn next_alarm(driver: &mut WatchdogDriver, limit: Duration) -> Option<(Duration, WatchdogAlarm)> {
+    let began = driver.stopwatch;
     let mut times = (1..).map(|steps| STEP * steps).take_while(|time| *time <= limit);
-    times.find_map(|time| Some((time, watch.poll(began + time)?)))
+    times.find_map(|time| Some((time, driver.poll(began + time)?)))
 }
 
 #[test]
 fn only_a_signal_lets_a_save_outlast_its_minute() {
-    for (stop, expected) in [(Stop::new(), Some(Alarm::Stuck)), (Stop::signalled(), None)] {
+    for (stop, expected) in [(Stop::new(), Some(WatchdogAlarm::Stuck)), (Stop::signalled(), None)] {
         let stage = Stage::new(stop);
         let _saving = stage.fail_and_save();
-        let watch = &mut stage.watch();
-        std::assert_matches!(next_alarm(watch, HOUR), Some((_, Alarm::GiveUp(_))));
-        let alarm = next_alarm(watch, Duration::from_secs(90));
+        let driver = &mut stage.driver();
+        std::assert_matches!(next_alarm(driver, HOUR), Some((_, WatchdogAlarm::GiveUp(_))));
+        let alarm = next_alarm(driver, Duration::from_secs(90));
         assert_eq!(alarm.map(|(_, alarm)| alarm), expected);
     }
 }
@@ -67,10 +71,10 @@ fn only_a_signal_lets_a_save_outlast_its_minute() {
 fn a_suspension_of_the_process_counts_as_two_steps() {
     let stage = Stage::new(Stop::new());
     let _saving = stage.fail_and_save();
-    let watch = &mut stage.watch();
-    assert_eq!(next_alarm(watch, STEP), None);
-    assert_eq!(watch.poll(watch.stopwatch + HOUR), None);
-    let (time, _) = next_alarm(watch, HOUR).unwrap();
+    let driver = &mut stage.driver();
+    assert_eq!(next_alarm(driver, STEP), None);
+    assert_eq!(driver.poll(driver.stopwatch + HOUR), None);
+    let (time, _) = next_alarm(driver, HOUR).unwrap();
     assert_eq!(time, TROUBLE_TIMEOUT - 2 * STEP);
 }
 
@@ -78,32 +82,32 @@ fn a_suspension_of_the_process_counts_as_two_steps() {
 fn code_that_outlives_its_server_gets_only_the_time_of_a_failed_service() {
     let stage = Stage::new(Stop::new());
     let _running = stage.shared.tasks.enter(Task::of_caller(TaskKind::Closure));
-    let watch = &mut stage.watch();
-    assert_eq!(next_alarm(watch, TROUBLE_TIMEOUT * 2), None);
+    let driver = &mut stage.driver();
+    assert_eq!(next_alarm(driver, TROUBLE_TIMEOUT * 2), None);
 
     stage.shared.server.begin_shutdown();
     assert!(!stage.shared.server.outlasts(BOUND));
-    let gives_up = Alarm::GiveUp(Cause::CodeAfterFailure(TROUBLE_TIMEOUT));
-    assert_eq!(next_alarm(watch, HOUR), Some((TROUBLE_TIMEOUT, gives_up)));
+    let gives_up = WatchdogAlarm::GiveUp(GiveUpCause::CodeAfterFailure(TROUBLE_TIMEOUT));
+    assert_eq!(next_alarm(driver, HOUR), Some((TROUBLE_TIMEOUT, gives_up)));
 }
 
 #[test]
 fn a_stop_warns_once_of_a_running_peer_that_takes_nothing_and_then_delivers() {
     let warnings = loud_warnings(|| {
         let stage = Stage::new(Stop::new());
-        let Shared { mailbox, server, .. } = &stage.shared;
+        let SharedServiceState { mailbox, server, .. } = &stage.shared;
         for text in ["this fills the inbox", "result"] {
             mailbox.outbox.send(Envelope::to(PEER, text)).unwrap();
         }
         server.begin_shutdown();
-        let holdups = || server.drainer().watch(Duration::ZERO).unwrap().holdups;
+        let blocking_peers = || server.drainer().watch(Duration::ZERO).unwrap().blocking_peers;
         wait_until(|| stage.peer_mailbox.inbox.len() == 1);
-        wait_until(|| holdups().iter().any(Holdup::is_running));
+        wait_until(|| blocking_peers().iter().any(BlockingPeer::is_running));
 
-        let mut watch = stage.watch();
-        let end = watch.stopwatch + Duration::from_secs(150);
-        while watch.stopwatch < end {
-            watch.step(watch.stopwatch + STEP);
+        let mut driver = stage.driver();
+        let end = driver.stopwatch + Duration::from_secs(150);
+        while driver.stopwatch < end {
+            driver.step(driver.stopwatch + STEP);
         }
         stage.peer_mailbox.inbox.recv().unwrap();
         stage.shared.shut_down().unwrap();

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use crate::event::Event;
 use crate::id::IncarnationNumber;
-use crate::link::frame::Phase;
+use crate::link::frame::ServerPhase;
 use crate::tests::model::audit::Audit;
 use crate::tests::model::interned::Interned;
 use crate::tests::model::scope::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::tests::model::server::Server;
 use crate::tests::model::threads::{Effects, Threads};
 use crate::threads::ending::Ending;
-use crate::threads::output::Output;
-use crate::threads::request::Request;
+use crate::threads::output::OutputThread;
+use crate::threads::request::OutputRequest;
 use crate::time::Time;
 
 /// A linger time that never runs out while the network works.
@@ -59,7 +59,7 @@ struct Recovery {
 
 impl Recovery {
     /// The output threads that are still running.
-    fn running(&self) -> impl Iterator<Item = &Output> {
+    fn running(&self) -> impl Iterator<Item = &OutputThread> {
         self.servers.iter().flat_map(|server| &server.output)
     }
 
@@ -84,10 +84,12 @@ impl Recovery {
         }
         // If the sender is only stopping, the receiver would wait for it to restart. So drop the
         // receiver too.
-        if self.running().any(|output| output.ending().map(Ending::phase) == Some(Phase::Stopping))
+        if self
+            .running()
+            .any(|output| output.ending().map(Ending::phase) == Some(ServerPhase::Stopping))
         {
             let requests = &self.servers[Side::Receiver].requests;
-            requests.try_send(Request::End(Ending::Drop)).unwrap();
+            requests.try_send(OutputRequest::End(Ending::Drop)).unwrap();
         }
         let ended = self.reaches(|it| it.running().count() == 0, HEARTBEAT / 2);
         ended && self.audit.is_complete() && self.saw_goodbye == [true; 2]

@@ -4,12 +4,12 @@ use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use crate::id::Pid;
-use crate::link::Limits;
+use crate::link::LinkLimits;
 use crate::time::Time;
 
 pub(super) const NOW: Time = Time::after_start(Duration::from_secs(100));
-pub(super) const HEARTBEAT: Duration = Limits::TEST.heartbeat;
-pub(super) const PEER_TIMEOUT: Duration = Limits::TEST.peer_timeout;
+pub(super) const HEARTBEAT: Duration = LinkLimits::TEST.heartbeat;
+pub(super) const PEER_TIMEOUT: Duration = LinkLimits::TEST.peer_timeout;
 
 /// The time after which a server replaces a connection on which the peer has confirmed nothing.
 pub(super) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -5,33 +5,33 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use crate::event::Event;
 use crate::id::IncarnationNumber;
 use crate::link::frame::Frame;
-use crate::link::{FrameSizes, Limits, PeerStatus};
+use crate::link::{FrameSizes, LinkLimits, PeerStatus};
 use crate::message::Envelope;
 use crate::report::Loss;
 use crate::tests::fixtures;
 use crate::tests::model::scope::{Scope, Side};
 use crate::threads::ending::Ending;
-use crate::threads::feedback::Feedback;
-use crate::threads::input::{self, Input};
-use crate::threads::output::{self, Output};
-use crate::threads::request::Request;
+use crate::threads::feedback::PeerFeedback;
+use crate::threads::input::{self, InputThread};
+use crate::threads::output::{self, OutputThread};
+use crate::threads::request::OutputRequest;
 use crate::threads::shared::ServerOptions;
 use crate::time::Time;
-use crate::transport::memory::{Arrivals, Departures, Sent};
+use crate::transport::memory::{ArrivalSender, Departures, NetworkRequest};
 
 /// The threads of a server, and the channel ends that the application and the network hold.
 pub(super) struct Threads {
     /// `None` after the thread ends. The same applies to `input`.
-    pub(super) output: Option<Output>,
-    pub(super) input: Option<Input>,
+    pub(super) output: Option<OutputThread>,
+    pub(super) input: Option<InputThread>,
     pub(super) outbox: Option<Sender<Envelope>>,
-    pub(super) requests: Sender<Request>,
-    pub(super) arrivals: Arrivals,
-    pub(super) feedback: Receiver<Feedback>,
+    pub(super) requests: Sender<OutputRequest>,
+    pub(super) arrivals: ArrivalSender,
+    pub(super) feedback: Receiver<PeerFeedback>,
     inbox: Receiver<Envelope>,
     events: Receiver<Event>,
     departures: Departures,
-    output_wait: output::Wait,
+    output_wait: output::OutputWait,
     input_due: Option<Time>,
     input_waits_for_capacity: bool,
 }
@@ -74,14 +74,14 @@ impl Threads {
         let peer = side.other().pid();
         let (feedback_sender, feedback) = bounded(scope.feedback);
         for &status in statuses {
-            feedback_sender.try_send(Feedback { peer, status }).unwrap();
+            feedback_sender.try_send(PeerFeedback { peer, status }).unwrap();
         }
         let frames = FrameSizes { min: scope.max_frame, max: scope.max_frame };
         let options = ServerOptions {
             own: side.pid(),
             peers: vec![peer],
             incarnation,
-            limits: Limits { window: 1 << 20, min_window: 1 << 20, frames, ..Limits::TEST },
+            limits: LinkLimits { window: 1 << 20, min_window: 1 << 20, frames, ..LinkLimits::TEST },
             inbox_capacity: 1,
             linger: scope.linger,
             ..fixtures::options()
@@ -98,7 +98,7 @@ impl Threads {
             inbox: parts.mailbox.inbox,
             events: parts.events,
             departures,
-            output_wait: output::Wait { until: now, outbox: true },
+            output_wait: output::OutputWait { until: now, outbox: true },
             input_due: Some(now),
             input_waits_for_capacity: false,
         }
@@ -117,7 +117,7 @@ impl Threads {
 
     /// Whether the wait of the output thread timed out, or one of its channels is ready.
     pub(super) fn is_output_due(&self, now: Time) -> bool {
-        let Some(ending) = self.output.as_ref().map(Output::ending) else { return false };
+        let Some(ending) = self.output.as_ref().map(OutputThread::ending) else { return false };
         let outbox = ending.is_none() && self.outbox.as_ref().is_none_or(|it| !it.is_empty());
         let request = !self.requests.is_empty();
         let feedback = !self.feedback.is_empty() || self.input.is_none();
@@ -141,9 +141,9 @@ impl Threads {
         let mut effects =
             Effects { unacknowledged, heard_process: self.heard_process(), ..Effects::default() };
         match next {
-            output::Next::Again => self.output_wait.until = now,
-            output::Next::Wait(wait) => self.output_wait = wait,
-            output::Next::End => {
+            output::OutputStep::Again => self.output_wait.until = now,
+            output::OutputStep::Wait(wait) => self.output_wait = wait,
+            output::OutputStep::End => {
                 let output = self.output.take().expect("the output thread runs");
                 let ending = output.ending();
                 let is_peer_unreached_since_start = output.link().is_peer_unreached_since_start();
@@ -155,8 +155,8 @@ impl Threads {
         }
         for sent in self.departures.try_iter() {
             match sent {
-                Sent::Frame(frame) => effects.frames.push(frame),
-                Sent::Connect => effects.reconnected = true,
+                NetworkRequest::Frame(frame) => effects.frames.push(frame),
+                NetworkRequest::Connect => effects.reconnected = true,
             }
         }
         Effects { events: self.events.try_iter().collect(), ..effects }
@@ -167,12 +167,12 @@ impl Threads {
         let unread = self.inbox.len();
         self.arrivals.take_wake_up();
         match self.input.as_mut().expect("the input thread runs").turn(now).unwrap() {
-            input::Next::Again => self.input_due = Some(now),
-            input::Next::Wait(wait) => {
+            input::InputStep::Again => self.input_due = Some(now),
+            input::InputStep::Wait(wait) => {
                 self.input_due = wait.timeout.map(|timeout| now + timeout);
                 self.input_waits_for_capacity = wait.for_inbox;
             }
-            input::Next::End => self.end_input(),
+            input::InputStep::End => self.end_input(),
         }
         let delivered = self.inbox.try_iter().skip(unread).map(|it| it.msg_id).collect();
         Effects { delivered, events: self.events.try_iter().collect(), ..Effects::default() }

@@ -18,11 +18,11 @@ use crate::id::Pid;
 use crate::link::OnOutage;
 use crate::report::Loss;
 use crate::threads::ending::Ending;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
-const ONE_TO_TWO: Route = Route { from: ONE, to: TWO };
+const ONE_TO_TWO: NetworkRoute = NetworkRoute { from: ONE, to: TWO };
 
 /// The longest time for which a server keeps a connection that confirms nothing, and a bit more.
 const SILENT_CONNECTION: Duration = PEER_TIMEOUT.saturating_mul(3);

@@ -16,7 +16,7 @@ use crate::message::Envelope;
 use crate::report::Loss;
 use crate::threads::ending::Ending;
 use crate::time::Time;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
@@ -91,7 +91,7 @@ fn finish_waits_for_questions_and_or_return_only_until_the_peer_is_stuck() {
 #[test]
 fn a_peer_that_keeps_restarting_without_hearing_this_server_is_lost() {
     with_quiet_servers(|world| {
-        world.network.cut(Route { from: ONE, to: TWO }, NEVER);
+        world.network.cut(NetworkRoute { from: ONE, to: TWO }, NEVER);
         world.process(ONE).app.extra_writes = 1;
         world.run_for(HEARTBEAT / 10);
         if world.rng.bool() {

@@ -7,13 +7,13 @@ use crate::tests::fixtures::assemble;
 use crate::threads::shared::ServerOptions;
 use crate::threads::{input, output};
 use crate::time::Time;
-use crate::transport::memory::{Arrivals, Departures, Sent};
+use crate::transport::memory::{ArrivalSender, Departures, NetworkRequest};
 
 /// A server with one peer, and a network that has neither faults nor delays.
 pub(super) struct Host {
     pub(super) server: ServerParts,
     departures: Departures,
-    arrivals: Arrivals,
+    arrivals: ArrivalSender,
 }
 
 impl Host {
@@ -24,14 +24,14 @@ impl Host {
 
     /// Runs both threads until they wait, and passes their frames to the peer. Returns what the
     /// output thread does next.
-    pub(super) fn run(&mut self, peer: &Self, now: Time) -> output::Next {
-        while self.server.input.turn(now).unwrap() == input::Next::Again {}
-        let mut next = output::Next::Again;
-        while next == output::Next::Again {
+    pub(super) fn run(&mut self, peer: &Self, now: Time) -> output::OutputStep {
+        while self.server.input.turn(now).unwrap() == input::InputStep::Again {}
+        let mut next = output::OutputStep::Again;
+        while next == output::OutputStep::Again {
             next = self.server.output.turn(now);
         }
         for sent in self.departures.try_iter() {
-            if let Sent::Frame(frame) = sent {
+            if let NetworkRequest::Frame(frame) = sent {
                 peer.arrivals.put(frame);
             }
         }

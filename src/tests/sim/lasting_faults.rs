@@ -17,7 +17,7 @@ use crate::id::Pid;
 use crate::link::FrameSizes;
 use crate::message::Envelope;
 use crate::threads::ending::Ending;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 /// The server that ends.
 const ONE: Pid = Pid::new(1);
@@ -137,8 +137,8 @@ impl Trouble {
                 end(world, peer, Ending::Shutdown);
             }
             Self::Frozen => world.process(peer).pause(NEVER, now),
-            Self::Deaf => world.network.cut(Route { from: ONE, to: peer }, NEVER),
-            Self::Mute => world.network.cut(Route { from: peer, to: ONE }, NEVER),
+            Self::Deaf => world.network.cut(NetworkRoute { from: ONE, to: peer }, NEVER),
+            Self::Mute => world.network.cut(NetworkRoute { from: peer, to: ONE }, NEVER),
             Self::Stuck => world.process(peer).stop_reading(),
         }
     }

@@ -15,15 +15,15 @@ use crate::message::Envelope;
 use crate::no_answer::NoAnswer;
 use crate::report::Loss;
 use crate::server::Results;
-use crate::service::watchdog::Cause;
+use crate::service::watchdog::GiveUpCause;
 use crate::tests::fixtures::ms;
 use crate::threads::ending::Ending;
 
 /// Longer than any of the stop's timeouts.
 const LONG: Duration = Duration::from_secs(100);
 
-const THREE_IS_STOPPING: Cause = Cause::StoppingPeer(THREE);
-const THREE_IS_AWAY: Cause = Cause::AwayPeer(THREE);
+const THREE_IS_STOPPING: GiveUpCause = GiveUpCause::StoppingPeer(THREE);
+const THREE_IS_AWAY: GiveUpCause = GiveUpCause::AwayPeer(THREE);
 
 /// Returns three servers with small inboxes and windows. Server 2 has begun to stop with these
 /// tasks.
@@ -63,7 +63,12 @@ fn restart(site: &mut Site, pid: Pid, downtime: Duration, mut programs: impl FnM
 
 /// Checks that the stop gives up for this cause, after about this time.
 #[track_caller]
-fn assert_gives_up(site: &mut Site, cause: Cause, time: Duration, programs: impl FnMut(&mut Site)) {
+fn assert_gives_up(
+    site: &mut Site,
+    cause: GiveUpCause,
+    time: Duration,
+    programs: impl FnMut(&mut Site),
+) {
     let began = site.now;
     let conclusion = site.await_end(TWO, programs);
     let took = site.now - began;
@@ -438,7 +443,7 @@ fn last_messages_that_may_be_lost_get_eight_seconds() {
     send_last(site, &Envelope::to(THREE, "alive").or_return(), 100);
     let took = assert_succeeds(site, |site| read_slowly(site, THREE, ms(300)));
     assert!((TROUBLE_TIMEOUT - HEARTBEAT..TROUBLE_TIMEOUT + HEARTBEAT).contains(&took), "{took:?}");
-    assert_eq!(site.causes[&TWO], Cause::Goodbyes);
+    assert_eq!(site.causes[&TWO], GiveUpCause::Goodbyes);
 }
 
 /// Each process of server 3 acknowledges some fragments, and the next one replaces it at once.

@@ -4,9 +4,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use fastrand::Rng;
 
 use crate::id::{Incarnation, Pid};
-use crate::message::{Envelope, Recipient, Role};
+use crate::message::{Envelope, EnvelopeRole, Recipient};
 use crate::tests::sim::plan::Plan;
-use crate::threads::questions::refusal::{self, Meaning};
+use crate::threads::questions::refusal::{self, AnswerKind};
 
 /// A pid that belongs to no server.
 pub(super) const UNKNOWN_PID: Pid = Pid::new(99);
@@ -101,7 +101,7 @@ pub(super) fn is_forwarded(envelope: &Envelope) -> bool {
 
 /// Whether an envelope is an answer, sent or received.
 pub(super) fn is_answer(envelope: &Envelope) -> bool {
-    envelope.role == Role::ANSWER || envelope.role.answers()
+    envelope.role == EnvelopeRole::ANSWER || envelope.role.answers()
 }
 
 /// Turns the message of an answer into a decline of the question. Only the first byte changes, so
@@ -111,7 +111,7 @@ pub(super) fn declining(answer: &[u8]) -> Bytes {
 }
 
 pub(super) fn is_decline(answer: &Envelope) -> bool {
-    Meaning::of(answer).1 == Meaning::Declined
+    AnswerKind::of(answer).1 == AnswerKind::Declined
 }
 
 /// The delivery options of an envelope.

@@ -1,7 +1,7 @@
 //! Mistakes in the configuration of a server, or in that of a stranger.
 
 use crate::id::Pid;
-use crate::link::frame::{ClusterId, Frame, Header, Payload};
+use crate::link::frame::{ClusterId, Frame, FrameHeader, Payload};
 use crate::tests::fixtures;
 use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::plan::{HEARTBEAT, NEVER};
@@ -27,7 +27,7 @@ pub(super) enum Url {
 /// *victim*. The stranger sends its heartbeats there.
 pub(super) struct Stranger {
     pub(super) victim: Pid,
-    header: Header,
+    header: FrameHeader,
     pub(super) due: Time,
     until: Time,
 }
@@ -41,7 +41,7 @@ impl Stranger {
         now: Time,
         until: Time,
     ) -> Self {
-        let header = Header {
+        let header = FrameHeader {
             cluster: ClusterId::new(Some("staging")),
             from,
             to,

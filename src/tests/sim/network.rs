@@ -6,27 +6,29 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::id::Pid;
-use crate::link::frame::{Frame, Header, Kind, Payload};
+use crate::link::frame::{Frame, FrameHeader, Payload, PayloadKind};
 use crate::tests::sim::mistakes::Mistake;
 use crate::tests::sim::plan::{Plan, RECONNECT_GRACE};
 use crate::tests::sim::runner::trace;
 use crate::time::Time;
-use crate::transport::memory::network::{ConnectionId, Ends, Network, Route};
-use crate::transport::memory::{Arrivals, Owner};
+use crate::transport::memory::network::{
+    ConnectionEnds, ConnectionId, NetworkRoute, SimulatedNetwork,
+};
+use crate::transport::memory::{ArrivalSender, ConnectionOwner};
 
 /// The longest time between two attempts to connect to a server that does not listen.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct SimNetwork {
-    pub(super) network: Network,
+    pub(super) network: SimulatedNetwork,
     servers: u32,
     pub(super) traffic: Traffic,
     /// The heartbeats on each route, since this map was last cleared.
-    pub(super) heartbeats: BTreeMap<Route, u64>,
+    pub(super) heartbeats: BTreeMap<NetworkRoute, u64>,
     /// Whether a server or a stranger has ever had a wrong configuration.
     pub(super) has_had_mistakes: bool,
     /// When the last frame arrived.
-    arrivals: BTreeMap<Route, Time>,
+    arrivals: BTreeMap<NetworkRoute, Time>,
     /// The last period without a server at each address.
     outages: BTreeMap<Pid, Outage>,
     /// The servers that listen, each with the mistake in its configuration, if any.
@@ -62,7 +64,7 @@ pub(super) struct Traffic {
 impl SimNetwork {
     pub(super) fn new(seed: u64, plan: &Plan) -> Self {
         let mut network = Self {
-            network: Network::new(seed),
+            network: SimulatedNetwork::new(seed),
             servers: plan.servers,
             traffic: Traffic::default(),
             heartbeats: BTreeMap::new(),
@@ -83,13 +85,13 @@ impl SimNetwork {
     }
 
     /// Returns both directions between all servers.
-    fn routes(&self) -> Vec<Route> {
+    fn routes(&self) -> Vec<NetworkRoute> {
         let pids = || (1..=self.servers).map(Pid::new);
-        pids().flat_map(|from| pids().map(move |to| Route { from, to })).collect()
+        pids().flat_map(|from| pids().map(move |to| NetworkRoute { from, to })).collect()
     }
 
-    pub(super) fn add(&mut self, route: Route, owner: Owner) -> ConnectionId {
-        self.network.add(Ends { route, address: route.to.to_string().into(), owner })
+    pub(super) fn add(&mut self, route: NetworkRoute, owner: ConnectionOwner) -> ConnectionId {
+        self.network.add(ConnectionEnds { route, address: route.to.to_string().into(), owner })
     }
 
     pub(super) fn connect(&mut self, id: ConnectionId, now: Time) {
@@ -98,7 +100,7 @@ impl SimNetwork {
     }
 
     /// Returns what an attempt to connect would meet now.
-    pub(super) fn answer(&mut self, route: Route, now: Time) -> Answer {
+    pub(super) fn answer(&mut self, route: NetworkRoute, now: Time) -> Answer {
         let faults = &self.network.line(route).faults;
         match self.listeners.get(&route.to) {
             _ if faults.refuses => Answer::Refusal,
@@ -112,7 +114,7 @@ impl SimNetwork {
     pub(super) fn listen(
         &mut self,
         pid: Pid,
-        listener: Arrivals,
+        listener: ArrivalSender,
         mistake: Option<Mistake>,
         now: Time,
     ) {
@@ -146,10 +148,10 @@ impl SimNetwork {
 
     pub(super) fn send(&mut self, id: ConnectionId, frame: &Frame, now: Time) {
         match frame.payload.kind {
-            Kind::Heartbeat => {
+            PayloadKind::Heartbeat => {
                 self.traffic.heartbeats += 1;
-                let Header { from, to, .. } = frame.header;
-                *self.heartbeats.entry(Route { from, to }).or_default() += 1;
+                let FrameHeader { from, to, .. } = frame.header;
+                *self.heartbeats.entry(NetworkRoute { from, to }).or_default() += 1;
             }
             _ => self.traffic.others += 1,
         }
@@ -162,20 +164,20 @@ impl SimNetwork {
     }
 
     /// Delivers the next frame that arrives by now.
-    pub(super) fn deliver(&mut self, now: Time) -> Option<Header> {
+    pub(super) fn deliver(&mut self, now: Time) -> Option<FrameHeader> {
         let header = self.network.deliver(now)?;
-        let Header { from, to, position, epoch, .. } = header;
+        let FrameHeader { from, to, position, epoch, .. } = header;
         trace(now, format_args!("delivered {from} to {to}: {position:?} {epoch:?}"));
-        self.arrivals.insert(Route { from, to }, now);
+        self.arrivals.insert(NetworkRoute { from, to }, now);
         Some(header)
     }
 
-    pub(super) fn last_arrival(&self, route: Route) -> Option<Time> {
+    pub(super) fn last_arrival(&self, route: NetworkRoute) -> Option<Time> {
         self.arrivals.get(&route).copied()
     }
 
     /// Sets whether connections are refused although the server listens.
-    pub(super) fn set_firewall(&mut self, route: Route, refuses: bool) {
+    pub(super) fn set_firewall(&mut self, route: NetworkRoute, refuses: bool) {
         self.network.line(route).faults.refuses = refuses;
     }
 
@@ -183,7 +185,7 @@ impl SimNetwork {
     /// current or most recent outage. Also `true` while a firewall refuses connections to it.
     pub(super) fn is_refusing(&mut self, pid: Pid, now: Time) -> bool {
         for from in (1..=self.servers).map(Pid::new) {
-            if self.network.line(Route { from, to: pid }).faults.refuses {
+            if self.network.line(NetworkRoute { from, to: pid }).faults.refuses {
                 return true;
             }
         }
@@ -191,7 +193,7 @@ impl SimNetwork {
         outage.is_some_and(|outage| outage.until.unwrap_or(now) - outage.since >= RECONNECT_GRACE)
     }
 
-    pub(super) fn cut(&mut self, route: Route, until: Time) {
+    pub(super) fn cut(&mut self, route: NetworkRoute, until: Time) {
         self.network.line(route).faults.cut_until = until;
     }
 

@@ -34,7 +34,7 @@ use super::plan::pick;
 use crate::link::FrameSizes;
 use crate::message::MIN_SINGLE;
 use crate::tests::fixtures::ms;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 /// How often congestion control shrinks its window, to measure the delay of the empty line.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
@@ -95,7 +95,7 @@ fn flood_all_streams(bytes: usize) -> Vec<Traffic> {
 
 /// Runs for a second, in which the connection from server 1 to server 2 may break or lose frames.
 fn run_with_fault(cluster: &mut Cluster, line: Line, rng: &mut Rng) {
-    let route = Route { from: ONE, to: TWO };
+    let route = NetworkRoute { from: ONE, to: TWO };
     cluster.run_for(ms(700));
     match rng.u32(..4) {
         0 => cluster.network.reset(route, 1.0),

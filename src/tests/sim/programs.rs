@@ -18,7 +18,7 @@ use crate::link::OnOutage;
 use crate::message::Recipient;
 use crate::tests::sim::audit::endings::Ended;
 use crate::threads::ending::Ending;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 /// The most messages that a program sends of its own.
 const MAX_MESSAGES: usize = 12;
@@ -161,7 +161,9 @@ fn lose_a_goodbye(world: &mut World, longest: Duration) {
     let from = world.rng.u32(..world.plan.servers);
     let to = (from + world.rng.u32(1..world.plan.servers)) % world.plan.servers;
     let outage = up_to(&mut world.rng, longest);
-    world.network.cut(Route { from: Pid::new(from + 1), to: Pid::new(to + 1) }, world.now + outage);
+    world
+        .network
+        .cut(NetworkRoute { from: Pid::new(from + 1), to: Pid::new(to + 1) }, world.now + outage);
     world.run_for(outage);
 }
 

@@ -15,7 +15,7 @@ use crate::link::{FrameSizes, OnOutage};
 use crate::message::Envelope;
 use crate::no_answer::NoAnswer;
 use crate::threads::ending::Ending;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 const SHORT: usize = QuestionId::LEN;
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -88,7 +88,7 @@ fn a_closing_link_may_send_two_frames_per_heartbeat() {
     world.network.heartbeats.clear();
     world.run_for(HEARTBEAT * 10);
 
-    let closing = Route { from: ONE, to: TWO };
+    let closing = NetworkRoute { from: ONE, to: TWO };
     let doubled = world.processes.iter().flat_map(Process::routes_with_double_heartbeats);
     assert_eq!(Vec::from_iter(doubled), [closing]);
     assert_matches!(world.network.heartbeats[&closing], 16..=25);
@@ -112,7 +112,7 @@ fn an_oversized_question_fails_if_its_peer_comes_up_leaves_and_returns_in_one_tu
     let mut world = World::new(0, |plan, rng| Plan { questions: true, ..two_servers(plan, rng) });
     world.end_faults();
     // Server 1 will read all frames of server 2 at once.
-    let route = Route { from: TWO, to: ONE };
+    let route = NetworkRoute { from: TWO, to: ONE };
     world.network.network.line(route).faults.stalled_until = world.now + HEARTBEAT;
     world.run_for(HEARTBEAT / 10);
 
@@ -239,7 +239,7 @@ fn questions_may_overtake_one_that_a_removal_has_withdrawn() {
 /// more call waits behind them.
 fn after_an_unnoticed_removal(timeout: Duration) -> World {
     let mut world = connected(askers);
-    world.network.cut(Route { from: TWO, to: ONE }, NEVER);
+    world.network.cut(NetworkRoute { from: TWO, to: ONE }, NEVER);
     for _ in 0..world.plan.call_limits.max_in_flight {
         ask(&mut world, SHORT, timeout);
     }

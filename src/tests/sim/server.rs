@@ -10,11 +10,11 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::frame::Frame;
-use crate::link::{Limits, MIN_WINDOW, OnOutage};
+use crate::link::{LinkLimits, MIN_WINDOW, OnOutage};
 use crate::message::Envelope;
-use crate::server::assembly::{ServerParts, Transport};
-use crate::server::conclusion::{Conclusion, Findings};
-use crate::server::outboxes::Outboxes;
+use crate::server::assembly::{ServerParts, TransportParts};
+use crate::server::conclusion::{EndingConclusion, EndingFindings};
+use crate::server::outboxes::OutboxOpener;
 use crate::server::{Asker, Mailbox, Results};
 use crate::stats::{PeerStats, Stats};
 use crate::tests::fixtures::{self, VirtualClock, process};
@@ -22,23 +22,28 @@ use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::tests::sim::runner::capture_warnings;
 use crate::threads::ending::Ending;
 use crate::threads::flush::FlushRequest;
-use crate::threads::input::{self, Input};
-use crate::threads::output::{self, Output};
-use crate::threads::request::Request;
-use crate::threads::shared::{ServerOptions, Shared};
+use crate::threads::input::{self, InputThread};
+use crate::threads::output::{self, OutputThread};
+use crate::threads::request::OutputRequest;
+use crate::threads::shared::{ServerOptions, SharedServerState};
 use crate::time::Time;
-use crate::transport::Outlet;
-use crate::transport::memory::network::{ConnectionId, Ends, Network, Route};
-use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet, Owner, Sent};
+use crate::transport::FrameSender;
+use crate::transport::memory::network::{
+    ConnectionEnds, ConnectionId, NetworkRoute, SimulatedNetwork,
+};
+use crate::transport::memory::{
+    ArrivalSender, ConnectionOwner, Departures, MemoryFrameReceiver, MemoryFrameSender,
+    NetworkRequest,
+};
 
 /// The limits of a real server, but with a lower `max_message`, so that a test needs less memory to
 /// send a message that is too large.
-pub(super) const LIMITS: Limits = Limits {
+pub(super) const LIMITS: LinkLimits = LinkLimits {
     window: 8 << 20,
     min_window: MIN_WINDOW,
     max_message: 1 << 20,
     on_outage: OnOutage::Linger,
-    ..Limits::TEST
+    ..LinkLimits::TEST
 };
 
 /// Returns the options of a server's first process.
@@ -74,42 +79,49 @@ pub(super) struct Server {
     pub(super) events: Receiver<Event>,
     /// Whether the process is dead, or has ended.
     pub(super) is_gone: bool,
-    outboxes: Arc<Outboxes>,
-    pub(super) requests: Sender<Request>,
-    shared: Shared,
+    outboxes: Arc<OutboxOpener>,
+    pub(super) requests: Sender<OutputRequest>,
+    shared: SharedServerState,
     clock: VirtualClock,
-    input: Input,
-    input_wait: input::Wait,
+    input: InputThread,
+    input_wait: input::InputWait,
     input_due: Time,
-    output: Output,
-    output_wait: output::Wait,
-    arrivals: Arrivals,
+    output: OutputThread,
+    output_wait: output::OutputWait,
+    arrivals: ArrivalSender,
     connections: Vec<(ConnectionId, Departures)>,
 }
 
 impl Server {
-    pub(super) fn start(options: ServerOptions, network: &mut Network, now: Time) -> Self {
+    pub(super) fn start(options: ServerOptions, network: &mut SimulatedNetwork, now: Time) -> Self {
         let own = options.own;
         let (notify, notified) = bounded(1);
-        let mut outlets: Vec<Box<dyn Outlet>> = Vec::new();
+        let mut frame_senders: Vec<Box<dyn FrameSender>> = Vec::new();
         let mut connections = Vec::new();
         for &to in &options.peers {
-            let (owner, events) = Owner::new(notify.clone());
-            let (outlet, departures) = MemoryOutlet::simulated(events);
-            let route = Route { from: own, to };
-            let connection = network.add(Ends { route, address: to.to_string().into(), owner });
-            outlets.push(Box::new(outlet));
+            let (owner, events) = ConnectionOwner::new(notify.clone());
+            let (frame_sender, departures) = MemoryFrameSender::simulated(events);
+            let route = NetworkRoute { from: own, to };
+            let connection =
+                network.add(ConnectionEnds { route, address: to.to_string().into(), owner });
+            frame_senders.push(Box::new(frame_sender));
             connections.push((connection, departures));
         }
-        let (inlet, waker, arrivals) = MemoryInlet::new();
+        let (frame_receiver, waker, arrivals) = MemoryFrameReceiver::new();
         network.listen(own.to_string().into(), arrivals.clone()).unwrap();
 
-        let inlet = Box::new(inlet);
+        let frame_receiver = Box::new(frame_receiver);
         let waker = Box::new(waker);
-        let transport = Transport { outlets, inlet, waker, notified, feedback: unbounded() };
+        let transport = TransportParts {
+            frame_senders,
+            frame_receiver,
+            waker,
+            notified,
+            feedback: unbounded(),
+        };
         let clock = VirtualClock::new(now);
         let parts = ServerParts::new(options, transport, Arc::new(clock.clone()));
-        let outboxes = Arc::new(parts.outboxes);
+        let outboxes = Arc::new(parts.outbox_opener);
         Self {
             pace: Duration::ZERO,
             busy_until: Time::START,
@@ -125,10 +137,10 @@ impl Server {
             shared: parts.shared,
             clock,
             input: parts.input,
-            input_wait: input::Wait { timeout: None, for_inbox: false },
+            input_wait: input::InputWait { timeout: None, for_inbox: false },
             input_due: Time::START,
             output: parts.output,
-            output_wait: output::Wait { until: Time::START, outbox: true },
+            output_wait: output::OutputWait { until: Time::START, outbox: true },
             arrivals,
             connections,
         }
@@ -148,7 +160,7 @@ impl Server {
     /// Starts a flush whose result nobody awaits.
     pub(super) fn flush(&self, pid: Pid, timeout: Duration) {
         let (result, _) = bounded(1);
-        self.requests.send(Request::Flush(FlushRequest { pid, timeout, result })).unwrap();
+        self.requests.send(OutputRequest::Flush(FlushRequest { pid, timeout, result })).unwrap();
     }
 
     pub(super) fn end(&mut self, ending: Ending) {
@@ -158,18 +170,18 @@ impl Server {
             self.asker = None;
             self.output_wait.until = Time::START;
         } else {
-            self.requests.send(Request::End(ending)).unwrap();
+            self.requests.send(OutputRequest::End(ending)).unwrap();
         }
     }
 
     pub(super) fn drain(&mut self, timeout: Option<Duration>) {
         let placeholder = self.outboxes.open_placeholder();
         let (done, _) = bounded(0);
-        self.requests.send(Request::Drain { timeout, placeholder, done }).unwrap();
+        self.requests.send(OutputRequest::Drain { timeout, placeholder, done }).unwrap();
     }
 
     /// Closes the sockets of a process that is dead or has ended.
-    pub(super) fn close(&self, network: &mut Network) {
+    pub(super) fn close(&self, network: &mut SimulatedNetwork) {
         network.stop_listening(&self.shared.options.own.to_string());
     }
 
@@ -179,14 +191,14 @@ impl Server {
         mut self,
         ending: Ending,
         has_drained: bool,
-        network: &mut Network,
+        network: &mut SimulatedNetwork,
         now: Time,
-    ) -> Conclusion {
+    ) -> EndingConclusion {
         self.close(network);
         let output = self.output.exit(now);
         transmit(&self.connections, network, |_| false, now);
-        assert_eq!(self.input.turn(now).unwrap(), input::Next::End);
-        let findings = Findings {
+        assert_eq!(self.input.turn(now).unwrap(), input::InputStep::End);
+        let findings = EndingFindings {
             pid: self.shared.options.own,
             ending,
             has_drained,
@@ -252,23 +264,23 @@ impl Server {
         self.arrivals.take_wake_up();
         self.input_wait = loop {
             match self.input.turn(now).unwrap() {
-                input::Next::Again => {}
-                input::Next::Wait(wait) => break wait,
-                input::Next::End => panic!("the input thread ends before the output thread"),
+                input::InputStep::Again => {}
+                input::InputStep::Wait(wait) => break wait,
+                input::InputStep::End => panic!("the input thread ends before the output thread"),
             }
         };
         self.input_due = self.input_wait.timeout.map_or(NEVER, |timeout| now + timeout);
         // Discard the test-only logs of questions and answers. Only the audit of a `World` reads
         // them, and here they would keep all answers in memory.
-        self.shared.questions.lock().take_passed();
-        self.shared.answering.take_expired();
+        self.shared.call_table.lock().take_question_log();
+        self.shared.asker_tracker.take_expired();
     }
 
     /// Runs the output thread until it waits, if it is due. Passes its frames to the network,
     /// except for those that `is_lost` selects.
     pub(super) fn run_output(
         &mut self,
-        network: &mut Network,
+        network: &mut SimulatedNetwork,
         is_lost: impl FnMut(&Frame) -> bool,
         now: Time,
     ) {
@@ -277,12 +289,12 @@ impl Server {
         }
         while !self.is_gone {
             match capture_warnings(|| self.output.turn(now)) {
-                output::Next::Again => {}
-                output::Next::Wait(wait) => {
+                output::OutputStep::Again => {}
+                output::OutputStep::Wait(wait) => {
                     self.output_wait = wait;
                     break;
                 }
-                output::Next::End => self.is_gone = true,
+                output::OutputStep::End => self.is_gone = true,
             }
         }
         self.output.forget_acknowledged();
@@ -292,16 +304,16 @@ impl Server {
 
 fn transmit(
     connections: &[(ConnectionId, Departures)],
-    network: &mut Network,
+    network: &mut SimulatedNetwork,
     mut is_lost: impl FnMut(&Frame) -> bool,
     now: Time,
 ) {
     for (connection, departures) in connections {
         for sent in departures.try_iter() {
             match sent {
-                Sent::Connect => network.connect(*connection, now),
-                Sent::Frame(frame) if is_lost(&frame) => {}
-                Sent::Frame(frame) => network.send(*connection, &frame, now),
+                NetworkRequest::Connect => network.connect(*connection, now),
+                NetworkRequest::Frame(frame) if is_lost(&frame) => {}
+                NetworkRequest::Frame(frame) => network.send(*connection, &frame, now),
             }
         }
     }

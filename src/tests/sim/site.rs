@@ -12,13 +12,13 @@ use super::server::{Server, options};
 use super::supervisor::Supervisor;
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::server::conclusion::Conclusion;
-use crate::service::watchdog::{Cause, LAST_DECLINES, Work};
+use crate::server::conclusion::EndingConclusion;
+use crate::service::watchdog::{ApplicationState, GiveUpCause, LAST_DECLINES};
 use crate::tests::fixtures::{ms, process};
 use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
 use crate::time::Time;
-use crate::transport::memory::network::{Network, Route};
+use crate::transport::memory::network::{NetworkRoute, SimulatedNetwork};
 
 pub(super) const ONE: Pid = Pid::new(1);
 pub(super) const TWO: Pid = Pid::new(2);
@@ -31,12 +31,12 @@ pub(super) struct Site {
     pub(super) now: Time,
     pids: Vec<Pid>,
     adjust: fn(&mut ServerOptions),
-    network: Network,
+    network: SimulatedNetwork,
     running: BTreeMap<Pid, Running>,
     /// The final report, error and warning of the last process of each server that has ended.
-    conclusions: BTreeMap<Pid, Conclusion>,
+    conclusions: BTreeMap<Pid, EndingConclusion>,
     /// For each server whose stop as a service has given up, the cause that its watchdog named.
-    pub(super) causes: BTreeMap<Pid, Cause>,
+    pub(super) causes: BTreeMap<Pid, GiveUpCause>,
     processes: u64,
 }
 
@@ -58,7 +58,7 @@ impl Site {
             now: Time::START,
             pids: (1..=servers).map(Pid::new).collect(),
             adjust,
-            network: Network::new(0),
+            network: SimulatedNetwork::new(0),
             running: BTreeMap::new(),
             conclusions: BTreeMap::new(),
             causes: BTreeMap::new(),
@@ -99,17 +99,17 @@ impl Site {
 
     /// Lets nothing through from one server to another for this long.
     pub(super) fn cut(&mut self, from: Pid, to: Pid, time: Duration) {
-        self.network.line(Route { from, to }).faults.cut_until = self.now + time;
+        self.network.line(NetworkRoute { from, to }).faults.cut_until = self.now + time;
     }
 
     /// Holds back the frames from one server to another for this long, as a socket's buffer can.
     pub(super) fn stall(&mut self, from: Pid, to: Pid, time: Duration) {
-        self.network.line(Route { from, to }).faults.stalled_until = self.now + time;
+        self.network.line(NetworkRoute { from, to }).faults.stalled_until = self.now + time;
     }
 
     /// Limits the line from one server to another to this many bytes per second.
     pub(super) fn throttle(&mut self, from: Pid, to: Pid, rate: u64) {
-        self.network.line(Route { from, to }).faults.rate = Some(rate);
+        self.network.line(NetworkRoute { from, to }).faults.rate = Some(rate);
     }
 
     pub(super) fn drain(&mut self, pid: Pid, timeout: Duration) {
@@ -143,7 +143,7 @@ impl Site {
         &mut self,
         pid: Pid,
         mut programs: impl FnMut(&mut Self),
-    ) -> Conclusion {
+    ) -> EndingConclusion {
         let deadline = self.now + Duration::from_secs(600);
         while self.runs(pid) {
             assert!(self.now < deadline, "server {pid} does not end");
@@ -203,10 +203,14 @@ impl Site {
 impl Running {
     /// Polls the supervisor, if the server is stopping as a service. Returns the cause if the
     /// watchdog gives up now.
-    fn supervise(&mut self, now: Time) -> Option<Cause> {
+    fn supervise(&mut self, now: Time) -> Option<GiveUpCause> {
         let unhandled = self.server.mailbox.inbox.len();
-        let work = Work { unhandled, has_ended: self.ending.is_some(), ..Work::default() };
-        let (cause, _) = self.supervisor.as_mut()?.poll(work, now)?;
+        let application = ApplicationState {
+            unhandled,
+            has_ended: self.ending.is_some(),
+            ..ApplicationState::default()
+        };
+        let (cause, _) = self.supervisor.as_mut()?.poll(application, now)?;
         Some(cause)
     }
 }

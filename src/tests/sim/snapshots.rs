@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::host::Host;
 use crate::id::Pid;
-use crate::link::{Limits, MIN_WINDOW};
+use crate::link::{LinkLimits, MIN_WINDOW};
 use crate::message::Envelope;
 use crate::tests::fixtures::{OWN, PEER, at, ms, options};
 use crate::threads::shared::ServerOptions;
@@ -23,11 +23,11 @@ const CHUNKS_PER_WINDOW: u32 = 8;
 const CHUNK_TIME: Duration = ms(20);
 
 fn host(own: Pid, peer: Pid) -> Host {
-    let limits = Limits {
+    let limits = LinkLimits {
         window: CHUNKS_PER_WINDOW as usize * CHUNK_BYTES,
         min_window: MIN_WINDOW,
         max_message: CHUNK_BYTES as u32,
-        ..Limits::TEST
+        ..LinkLimits::TEST
     };
     let options = ServerOptions {
         own,
@@ -44,7 +44,7 @@ fn host(own: Pid, peer: Pid) -> Host {
 fn small_messages_wait_only_for_the_chunks_that_are_already_in_the_inbox() {
     let mut sender = host(OWN, PEER);
     let mut receiver = host(PEER, OWN);
-    let snapshots = sender.server.outboxes.open(PEER);
+    let snapshots = sender.server.outbox_opener.open(PEER);
     let chunk = Envelope::to(PEER, Bytes::from(vec![0; CHUNK_BYTES]));
 
     let mut busy_until = Time::START;

@@ -16,7 +16,7 @@ use super::services::{DRAIN_TIMEOUT, drain};
 use super::world::World;
 use crate::id::Pid;
 use crate::threads::ending::Ending;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
@@ -98,7 +98,7 @@ fn a_stop_waits_for_a_restart_however_long_the_peer_has_been_away() {
 fn a_stop_waits_for_a_peer_that_it_hears_but_cannot_reach_yet() {
     with_quiet_servers(|world| {
         let sender = send_to_stopped_peer(world);
-        world.network.cut(Route { from: ONE, to: TWO }, world.now + LINGER * 3);
+        world.network.cut(NetworkRoute { from: ONE, to: TWO }, world.now + LINGER * 3);
         world.start(TWO);
         drain(world, ONE, DRAIN_TIMEOUT);
         world.run_for(LINGER * 3);

@@ -5,9 +5,11 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 
 use super::plan::NEVER;
-use crate::service::watchdog::{Alarm, Cause, LAST_DECLINES, Watchdog, Work};
-use crate::threads::drain::Waits;
-use crate::threads::request::Request;
+use crate::service::watchdog::{
+    ApplicationState, GiveUpCause, LAST_DECLINES, Watchdog, WatchdogAlarm,
+};
+use crate::threads::drain::DrainWaits;
+use crate::threads::request::OutputRequest;
 use crate::time::Time;
 
 const STEP: Duration = Duration::from_millis(100);
@@ -15,16 +17,16 @@ const STEP: Duration = Duration::from_millis(100);
 /// Watches the drain of a service.
 pub(super) struct Supervisor {
     watchdog: Watchdog,
-    requests: Sender<Request>,
+    requests: Sender<OutputRequest>,
     asked_at: Time,
-    /// The open `Request::Watch`, if any: the time step that it reported, and the channel on which
+    /// The open `OutputRequest::Watch`, if any: the time step that it reported, and the channel on which
     /// the output thread will reply.
-    pending: Option<(Duration, Receiver<Waits>)>,
+    pending: Option<(Duration, Receiver<DrainWaits>)>,
 }
 
 impl Supervisor {
     pub(super) fn new(
-        requests: Sender<Request>,
+        requests: Sender<OutputRequest>,
         stop_timeout: Option<Duration>,
         now: Time,
     ) -> Self {
@@ -39,11 +41,15 @@ impl Supervisor {
     /// Asks the output thread which peers it waits for, and passes the reply to the watchdog. If
     /// the watchdog gives up, sets a deadline for the drain, and returns the cause and the time
     /// until that deadline.
-    pub(super) fn poll(&mut self, work: Work, now: Time) -> Option<(Cause, Duration)> {
+    pub(super) fn poll(
+        &mut self,
+        application: ApplicationState,
+        now: Time,
+    ) -> Option<(GiveUpCause, Duration)> {
         if now >= self.due() {
             let step = (now - self.asked_at).min(STEP * 2);
             let (reply, waits) = bounded(1);
-            self.requests.send(Request::Watch(step, reply)).expect("the server runs");
+            self.requests.send(OutputRequest::Watch(step, reply)).expect("the server runs");
             self.asked_at = now;
             self.pending = Some((step, waits));
         }
@@ -53,11 +59,11 @@ impl Supervisor {
             Err(TryRecvError::Empty) => return None,
             Err(TryRecvError::Disconnected) => panic!("the server has not replied"),
         };
-        let alarm = self.watchdog.poll(*step, work, &waits.holdups);
+        let alarm = self.watchdog.poll(*step, application, &waits.blocking_peers);
         self.pending = None;
-        let Some(Alarm::GiveUp(cause)) = alarm else { return None };
-        let limit = if work.has_ended { Duration::ZERO } else { LAST_DECLINES };
-        self.requests.send(Request::LimitDrain(limit)).expect("the server runs");
+        let Some(WatchdogAlarm::GiveUp(cause)) = alarm else { return None };
+        let limit = if application.has_ended { Duration::ZERO } else { LAST_DECLINES };
+        self.requests.send(OutputRequest::LimitDrain(limit)).expect("the server runs");
         Some((cause, limit))
     }
 }

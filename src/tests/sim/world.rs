@@ -24,7 +24,7 @@ use crate::tests::sim::process::{Change, Process, Program};
 use crate::tests::sim::runner::trace;
 use crate::threads::ending::Ending;
 use crate::time::Time;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 /// The longest time to deliver one frame after the last fault. A window may hold only one frame, so
 /// these times add up.
@@ -205,7 +205,7 @@ impl World {
         let b = (a + self.rng.u32(1..self.plan.servers)) % self.plan.servers;
         let a = Pid::new(a + 1);
         let b = Pid::new(b + 1);
-        let route = Route { from: a, to: b };
+        let route = NetworkRoute { from: a, to: b };
         let until = self.now + up_to(&mut self.rng, self.plan.longest_fault);
         trace(self.now, format_args!("{fault:?} {a} {b} until {until:?}"));
         match fault {
@@ -482,6 +482,6 @@ impl World {
     }
 }
 
-fn both(a: Pid, b: Pid) -> [Route; 2] {
-    [Route { from: a, to: b }, Route { from: b, to: a }]
+fn both(a: Pid, b: Pid) -> [NetworkRoute; 2] {
+    [NetworkRoute { from: a, to: b }, NetworkRoute { from: b, to: a }]
 }

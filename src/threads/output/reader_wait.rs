@@ -10,13 +10,13 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 /// Adds up how long the outboxes wait for the application to read its events. Timing a single wait
 /// would miss a slow reader, because each event that it takes ends the wait.
 #[derive(Debug, Default)]
-pub(super) struct ReaderWait {
+pub(super) struct SlowReaderTimer {
     total: Duration,
     /// The time of the last turn, if it left an outbox waiting.
     waited_at: Option<Time>,
 }
 
-impl ReaderWait {
+impl SlowReaderTimer {
     /// Records whether an outbox waits at the end of a turn. Returns whether to warn now, which
     /// happens only once.
     pub(super) fn poll_warning(&mut self, is_waiting: bool, now: Time) -> bool {

@@ -13,9 +13,9 @@ use crate::sync::Mutex;
 /// and then drop it. An outbox that was opened between these two steps would accept messages, and
 /// neither a flush nor `finish` would notice their loss.
 #[derive(Clone, Debug)]
-pub(crate) struct Registrar(Arc<Mutex<Option<Sender<OutboxReceiver>>>>);
+pub(crate) struct OutboxRegistrar(Arc<Mutex<Option<Sender<OutboxReceiver>>>>);
 
-impl Registrar {
+impl OutboxRegistrar {
     pub(crate) fn new() -> (Self, Receiver<OutboxReceiver>) {
         let (sender, new_outboxes) = unbounded();
         (Self(Arc::new(Mutex::new(Some(sender)))), new_outboxes)

@@ -1,6 +1,6 @@
 //! The calls that wait for a peer, or for capacity at a peer.
 //!
-//! A million calls may be waiting. Calls with equal [routes](Route) would choose the same peer, so
+//! A million calls may be waiting. Calls with equal [routes](CallRoute) would choose the same peer, so
 //! they share a queue, and only the first call of each queue, its *head*, is scheduled. A head is
 //! either *runnable*, which means that it must try to choose a peer, or *parked* until a peer
 //! changes its state or gains capacity.
@@ -13,27 +13,27 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 
-use super::call::Route;
-use super::id::Priority;
+use super::call::CallRoute;
+use super::id::CallPriority;
 use crate::id::Pid;
 
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(super) struct CallBacklog {
     /// The waiting calls, in one queue per route. A queue is removed when it becomes empty.
-    pub(super) queues: HashMap<Route, BTreeSet<Priority>>,
+    pub(super) queues: HashMap<CallRoute, BTreeSet<CallPriority>>,
     /// The heads that must try to choose a peer when calls are next scheduled.
-    runnable: BTreeSet<Priority>,
+    runnable: BTreeSet<CallPriority>,
     /// The heads that cannot proceed at the moment. The value is the peer at which the head waits
     /// for capacity, or `None` if none of the head's candidates can take the question.
-    pub(super) parked: BTreeMap<Priority, Option<Pid>>,
+    pub(super) parked: BTreeMap<CallPriority, Option<Pid>>,
     /// The parked heads that have chosen a peer, sorted by that peer.
-    blocked: BTreeSet<(Pid, Priority)>,
+    blocked: BTreeSet<(Pid, CallPriority)>,
     /// The peers that may have gained capacity for the heads in `blocked`.
     unblocked: BTreeSet<Pid>,
 }
 
-impl Backlog {
-    pub(super) fn push(&mut self, route: &Route, call: Priority) {
+impl CallBacklog {
+    pub(super) fn push(&mut self, route: &CallRoute, call: CallPriority) {
         let queue = self.queues.entry(route.clone()).or_default();
         let head = queue.first().copied();
         queue.insert(call);
@@ -47,7 +47,7 @@ impl Backlog {
         self.runnable.insert(call);
     }
 
-    pub(super) fn remove(&mut self, route: &Route, call: Priority) {
+    pub(super) fn remove(&mut self, route: &CallRoute, call: CallPriority) {
         let Some(queue) = self.queues.get_mut(route) else { return };
         queue.remove(&call);
         match queue.first() {
@@ -60,7 +60,7 @@ impl Backlog {
 
     /// Parks a head until [`wake_all`](Self::wake_all), or until the peer that it has chosen has
     /// capacity.
-    pub(super) fn park(&mut self, head: Priority, chosen: Option<Pid>) {
+    pub(super) fn park(&mut self, head: CallPriority, chosen: Option<Pid>) {
         self.unschedule(head);
         self.parked.insert(head, chosen);
         if let Some(peer) = chosen {
@@ -68,7 +68,7 @@ impl Backlog {
         }
     }
 
-    fn unschedule(&mut self, head: Priority) {
+    fn unschedule(&mut self, head: CallPriority) {
         self.runnable.remove(&head);
         if let Some(Some(peer)) = self.parked.remove(&head) {
             self.blocked.remove(&(peer, head));
@@ -92,8 +92,8 @@ impl Backlog {
     /// Returns the first head that can make progress. The caller must remove or park it.
     pub(super) fn next(
         &mut self,
-        has_capacity: impl Fn(Pid, Priority) -> bool,
-    ) -> Option<Priority> {
+        has_capacity: impl Fn(Pid, CallPriority) -> bool,
+    ) -> Option<CallPriority> {
         let mut unblocked = mem::take(&mut self.unblocked);
         unblocked.retain(|&peer| self.first_blocked(peer).is_some_and(|it| has_capacity(peer, it)));
         self.unblocked = unblocked;
@@ -108,8 +108,8 @@ impl Backlog {
     }
 
     /// Returns the first head that waits for capacity at this peer.
-    pub(super) fn first_blocked(&self, peer: Pid) -> Option<Priority> {
-        let (pid, head) = self.blocked.range((peer, Priority::FIRST)..).next()?;
+    pub(super) fn first_blocked(&self, peer: Pid) -> Option<CallPriority> {
+        let (pid, head) = self.blocked.range((peer, CallPriority::FIRST)..).next()?;
         (*pid == peer).then_some(*head)
     }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::deadline::{Deadline, QuestionId};
-use super::id::{CallId, SetId};
-use super::peer::{Peer, Peers};
-use crate::diagnosis::Condition;
+use super::deadline::{QuestionDeadline, QuestionId};
+use super::id::{CallId, CallSetId};
+use super::peer::{Callee, Callees};
+use crate::diagnosis::PeerCondition;
 use crate::id::{Incarnation, Pid};
-use crate::message::{Envelope, Role};
+use crate::message::{Envelope, EnvelopeRole};
 use crate::no_answer::NoAnswer;
 use crate::threads::clock::FOREVER;
 use crate::threads::drain::TIME_TO_RETURN;
@@ -29,14 +29,14 @@ pub(super) type OnResult = Box<dyn FnOnce(CallResult) + Send>;
 ///            the question has provably not run, and never will
 /// ```
 pub(super) struct Call {
-    pub(super) route: Route,
+    pub(super) route: CallRoute,
     pub(super) msg: Bytes,
     /// When the call times out. Repeating the question does not extend this time.
     pub(super) times_out_at: Time,
     /// `times_out_at`, in the form in which the call's questions carry it.
-    deadline: Deadline,
+    deadline: QuestionDeadline,
     /// The question in flight, or `None` while the call waits in the backlog.
-    pub(super) attempt: Option<Attempt>,
+    pub(super) attempt: Option<CallAttempt>,
     /// The peer that was asked last.
     asked: Option<Pid>,
     /// The closure that gets the result, or `None` once the call is abandoned.
@@ -45,7 +45,7 @@ pub(super) struct Call {
 
 /// A question to one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Attempt {
+pub(super) struct CallAttempt {
     pub(super) peer: Pid,
     /// The only process that may receive the question.
     pub(super) process: Incarnation,
@@ -58,20 +58,20 @@ pub(super) struct Attempt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum OnAbsence {
     Wait,
-    /// The call waits only for a candidate that is [connecting](Route::is_connecting).
+    /// The call waits only for a candidate that is [connecting](CallRoute::is_connecting).
     Fail,
 }
 
 /// The peers that a call may ask. Calls with equal routes choose the same peer, so they wait in one
 /// queue.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct Route {
+pub(super) struct CallRoute {
     /// The peers to ask, in order of preference. Most calls have few candidates, so the `SmallVec`
     /// saves an allocation.
     candidates: SmallVec<Pid, 4>,
     /// The processes that could not take the question, in the order in which they were skipped. The
     /// list holds at most one process of each candidate.
-    skipped: Vec<Skipped>,
+    skipped: Vec<SkippedProcess>,
     pub(super) on_absence: OnAbsence,
     /// Whether the call belongs to a set. This field keeps the calls of `ask`, which have a higher
     /// priority, in separate queues, so that the head of each queue is also its oldest call.
@@ -80,21 +80,21 @@ pub(super) struct Route {
 
 /// A process that could not take the question.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Skipped {
+struct SkippedProcess {
     peer: Pid,
     process: Incarnation,
     /// The error to return if no other candidate is left, or `None` if the process has declined the
     /// question. The call never asks a process again that has declined, but may wait for that
     /// peer's next process.
     error: Option<NoAnswer>,
-    /// The [`Peer::session`] in which the process was skipped. A failure of the link may have
+    /// The [`Callee::session`] in which the process was skipped. A failure of the link may have
     /// caused `error`, so the error no longer applies once the peer has come up again.
     session: u64,
 }
 
 impl Call {
     pub(super) fn new(
-        route: Route,
+        route: CallRoute,
         msg: Bytes,
         timeout: Duration,
         on_result: OnResult,
@@ -104,7 +104,7 @@ impl Call {
             route,
             msg,
             times_out_at: now + timeout.min(FOREVER),
-            deadline: Deadline::after(timeout, now),
+            deadline: QuestionDeadline::after(timeout, now),
             attempt: None,
             asked: None,
             on_result: Some(on_result),
@@ -112,20 +112,20 @@ impl Call {
     }
 
     /// Records that `attempt` is in flight, and returns the question to send for it.
-    pub(super) fn begin(&mut self, attempt: Attempt) -> Envelope {
+    pub(super) fn begin(&mut self, attempt: CallAttempt) -> Envelope {
         self.route.skipped.retain(|skipped| skipped.peer != attempt.peer);
         self.asked = Some(attempt.peer);
         self.attempt = Some(attempt);
         let id = QuestionId { number: attempt.number, deadline: self.deadline };
         let message = Envelope::to(attempt.peer, self.msg.clone()).with_id(id.to_msg_id());
-        Envelope { role: Role::QUESTION, ..message.for_incarnation(attempt.process) }
+        Envelope { role: EnvelopeRole::QUESTION, ..message.for_incarnation(attempt.process) }
     }
 
     /// Returns the peer to name in an error about this call. In order of preference, that is the
     /// peer that has the question, the peer that will get it, or a peer that is still worth waiting
     /// for. Among the peers worth waiting for, the one that was asked last comes first. If no peer
     /// qualifies, returns the one that was asked last, if any.
-    pub(super) fn awaited_peer(&self, peers: &Peers) -> Option<Pid> {
+    pub(super) fn awaited_peer(&self, peers: &Callees) -> Option<Pid> {
         if let Some(attempt) = self.attempt {
             return Some(attempt.peer);
         }
@@ -145,24 +145,24 @@ impl Call {
     }
 }
 
-impl Route {
-    pub(super) fn new(set: SetId, candidates: &[Pid], on_absence: OnAbsence) -> Self {
-        let has_set = set != SetId::NONE;
+impl CallRoute {
+    pub(super) fn new(set: CallSetId, candidates: &[Pid], on_absence: OnAbsence) -> Self {
+        let has_set = set != CallSetId::NONE;
         Self { candidates: candidates.into(), skipped: Vec::new(), on_absence, has_set }
     }
 
     /// Returns the first candidate that is ready for questions, and was not skipped.
-    pub(super) fn target(&self, peers: &Peers) -> Option<Pid> {
+    pub(super) fn target(&self, peers: &Callees) -> Option<Pid> {
         self.find(peers, |peer| peer.ready_process().is_some())
     }
 
     /// Returns whether the link to any candidate that was not skipped is still being established.
     /// Call this only if `target` has found no ready candidate.
-    pub(super) fn is_connecting(&self, peers: &Peers) -> bool {
-        self.find(peers, Peer::is_ready_or_connecting).is_some()
+    pub(super) fn is_connecting(&self, peers: &Callees) -> bool {
+        self.find(peers, Callee::is_ready_or_connecting).is_some()
     }
 
-    fn find(&self, peers: &Peers, is_wanted: impl Fn(&Peer) -> bool) -> Option<Pid> {
+    fn find(&self, peers: &Callees, is_wanted: impl Fn(&Callee) -> bool) -> Option<Pid> {
         self.candidates.iter().copied().find(|pid| {
             peers.get(pid).is_some_and(|peer| is_wanted(peer) && self.skipped(*pid, peer).is_none())
         })
@@ -170,21 +170,21 @@ impl Route {
 
     /// Returns whether the call may wait for the candidate `pid`. It may not if the candidate is
     /// not a peer of this server, or if the question has already failed there with an error.
-    fn waits_for(&self, pid: Pid, peers: &Peers) -> bool {
+    fn waits_for(&self, pid: Pid, peers: &Callees) -> bool {
         let Some(peer) = peers.get(&pid) else { return false };
         self.skipped(pid, peer).is_none_or(|skipped| skipped.error.is_none())
     }
 
     /// Returns whether the call has a candidate that it may still wait for. During a drain without
     /// a fixed deadline, a candidate that has been absent for `TIME_TO_RETURN` no longer counts.
-    pub(super) fn expects_candidate(&self, peers: &Peers) -> bool {
+    pub(super) fn expects_candidate(&self, peers: &Callees) -> bool {
         let mut awaited = self.candidates.iter().filter(|pid| self.waits_for(**pid, peers));
         awaited.any(|pid| peers.get(pid).is_some_and(|peer| peer.absent_for < TIME_TO_RETURN))
     }
 
     /// Returns the error for a call that has no ready candidate, or `None` if any candidate is
     /// still worth waiting for.
-    pub(super) fn error(&self, call: CallId, own: Pid, peers: &Peers) -> Option<NoAnswer> {
+    pub(super) fn error(&self, call: CallId, own: Pid, peers: &Callees) -> Option<NoAnswer> {
         let mut first_error = None;
         for &pid in &self.candidates {
             let Some(peer) = peers.get(&pid) else { continue };
@@ -198,24 +198,29 @@ impl Route {
     }
 
     /// Returns why a peer does not take the question, as far as the table of calls knows.
-    pub(super) fn condition(&self, pid: Pid, peers: &Peers) -> Option<Condition> {
+    pub(super) fn condition(&self, pid: Pid, peers: &Callees) -> Option<PeerCondition> {
         let peer = peers.get(&pid)?;
         let has_declined = self.skipped(pid, peer).is_some_and(|skipped| skipped.error.is_none());
-        peer.condition().or(has_declined.then_some(Condition::Declined))
+        peer.condition().or(has_declined.then_some(PeerCondition::Declined))
     }
 
-    pub(super) fn skip(&mut self, attempt: Attempt, error: Option<NoAnswer>, session: u64) {
-        self.skipped.push(Skipped { peer: attempt.peer, process: attempt.process, error, session });
+    pub(super) fn skip(&mut self, attempt: CallAttempt, error: Option<NoAnswer>, session: u64) {
+        self.skipped.push(SkippedProcess {
+            peer: attempt.peer,
+            process: attempt.process,
+            error,
+            session,
+        });
     }
 
-    fn skipped(&self, pid: Pid, peer: &Peer) -> Option<&Skipped> {
+    fn skipped(&self, pid: Pid, peer: &Callee) -> Option<&SkippedProcess> {
         let skipped = self.skipped.iter().find(|skipped| skipped.peer == pid)?;
         let is_forgiven = skipped.error.is_some() && skipped.session != peer.session;
         (!is_forgiven && !peer.has_replaced(skipped.process)).then_some(skipped)
     }
 }
 
-impl Attempt {
+impl CallAttempt {
     /// Returns the error for a process that has gone.
     pub(super) fn peer_gone(self) -> NoAnswer {
         NoAnswer::PeerGone { pid: self.peer, diagnosis: None, may_have_run: self.may_have_run }

@@ -2,10 +2,10 @@
 
 /// Identifies a *set*: the calls of one `Caller` and its clones, which share a channel of results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SetId(pub(super) u64);
+pub(crate) struct CallSetId(pub(super) u64);
 
-impl SetId {
-    /// The id for the calls of `ask`, which belong to no set. An `Option<SetId>` would make each
+impl CallSetId {
+    /// The id for the calls of `ask`, which belong to no set. An `Option<CallSetId>` would make each
     /// comparison of two calls slower.
     pub(super) const NONE: Self = Self(0);
 }
@@ -14,7 +14,7 @@ impl SetId {
 /// range, oldest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallId {
-    pub(super) set: SetId,
+    pub(super) set: CallSetId,
     pub(super) serial: u64,
 }
 
@@ -22,17 +22,17 @@ pub(crate) struct CallId {
 /// before the calls of sets, and within each group the oldest goes first. Only sets have a limit on
 /// their questions in flight, and that limit must not hold up an `ask`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Priority {
+pub(super) struct CallPriority {
     pub(super) has_set: bool,
     serial: u64,
-    set: SetId,
+    set: CallSetId,
 }
 
-impl Priority {
-    pub(super) const FIRST: Self = Self { has_set: false, serial: 0, set: SetId::NONE };
+impl CallPriority {
+    pub(super) const FIRST: Self = Self { has_set: false, serial: 0, set: CallSetId::NONE };
 
     pub(super) fn of(CallId { set, serial }: CallId) -> Self {
-        Self { has_set: set != SetId::NONE, serial, set }
+        Self { has_set: set != CallSetId::NONE, serial, set }
     }
 
     pub(super) fn call(self) -> CallId {

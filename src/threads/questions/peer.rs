@@ -7,18 +7,18 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 use rustc_hash::FxHashMap;
 
-use super::id::{CallId, Priority, SetId};
-use crate::diagnosis::Condition;
+use super::id::{CallId, CallPriority, CallSetId};
+use crate::diagnosis::PeerCondition;
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::no_answer::NoAnswer;
 
-pub(super) type Peers = BTreeMap<Pid, Peer>;
+pub(super) type Callees = BTreeMap<Pid, Callee>;
 
 /// What the failure detector has last reported of a peer.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Status {
+pub(super) enum CalleeStatus {
     /// The peer has not been heard since it was added, but does not count as absent yet.
     #[default]
     Unknown,
@@ -29,8 +29,8 @@ pub(super) enum Status {
 }
 
 #[derive(Default)]
-pub(super) struct Peer {
-    pub(super) status: Status,
+pub(super) struct Callee {
+    pub(super) status: CalleeStatus,
     /// Identifies the latest period in which the peer has been up. The value changes each time that
     /// the peer comes up, even if its process is still the same.
     pub(super) session: u64,
@@ -47,13 +47,13 @@ pub(super) struct Peer {
     /// wait for this peer. The field is cleared when the peer comes up again.
     pub(super) last_process: Option<(Incarnation, u64)>,
     /// How long the peer has been absent during a drain without a fixed deadline. The peer counts
-    /// as absent while it is not ready for questions, or is listed in `Table::missed`. Calls stop
+    /// as absent while it is not ready for questions, or is listed in `CallTable::missed`. Calls stop
     /// waiting for the peer once this time reaches `TIME_TO_RETURN`.
     pub(super) absent_for: Duration,
-    pub(super) in_flight: InFlight,
+    pub(super) in_flight: InFlightQuestions,
 }
 
-impl Peer {
+impl Callee {
     /// Returns the process that gets new questions, or `None` if they have to wait.
     pub(super) fn ready_process(&self) -> Option<Incarnation> {
         self.open_process().filter(|process| self.confirmed == Some(*process))
@@ -61,12 +61,12 @@ impl Peer {
 
     /// Returns whether the peer takes questions, or may do so as soon as the link is established.
     pub(super) fn is_ready_or_connecting(&self) -> bool {
-        self.status == Status::Unknown || self.open_process().is_some()
+        self.status == CalleeStatus::Unknown || self.open_process().is_some()
     }
 
     /// Returns the process that is up, unless it has stopped reading.
     fn open_process(&self) -> Option<Incarnation> {
-        let Status::Up(process) = self.status else { return None };
+        let CalleeStatus::Up(process) = self.status else { return None };
         let has_stopped_reading = [self.stopped, self.closed].contains(&Some(process));
         (!has_stopped_reading).then_some(process)
     }
@@ -79,29 +79,31 @@ impl Peer {
             return Some(NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false });
         }
         let is_closed =
-            self.closed.map(Status::Up) == Some(self.status) && self.closed != self.stopped;
+            self.closed.map(CalleeStatus::Up) == Some(self.status) && self.closed != self.stopped;
         let reason = ReturnReason::InboxClosed;
         is_closed.then_some(NoAnswer::Returned { pid, reason, may_have_run: false })
     }
 
     /// Returns why the peer takes no questions, although it may still take other messages.
-    pub(super) fn condition(&self) -> Option<Condition> {
+    pub(super) fn condition(&self) -> Option<PeerCondition> {
         match self.status {
-            Status::Finished => Some(Condition::CannotAnswer),
-            Status::Up(process) if self.stopped == Some(process) => Some(Condition::Draining),
+            CalleeStatus::Finished => Some(PeerCondition::CannotAnswer),
+            CalleeStatus::Up(process) if self.stopped == Some(process) => {
+                Some(PeerCondition::Draining)
+            }
             _ => None,
         }
     }
 
     /// Returns whether the peer is up with a process other than `process`.
     pub(super) fn has_replaced(&self, process: Incarnation) -> bool {
-        matches!(self.status, Status::Up(current) if current != process)
+        matches!(self.status, CalleeStatus::Up(current) if current != process)
     }
 }
 
 /// The questions to one peer that have entered their outbox, and are still open.
 #[derive(Default)]
-pub(super) struct InFlight {
+pub(super) struct InFlightQuestions {
     /// The call of each open question, by the question's number. This server chooses the numbers
     /// itself, so a cheap hash function is safe.
     by_number: FxHashMap<u32, CallId>,
@@ -121,8 +123,8 @@ pub(super) struct QuestionLimits {
 }
 
 impl QuestionLimits {
-    pub(super) fn admits(self, peers: &Peers, pid: Pid, call: Priority) -> bool {
-        let Some(Peer { in_flight, .. }) = peers.get(&pid) else { return false };
+    pub(super) fn admits(self, peers: &Callees, pid: Pid, call: CallPriority) -> bool {
+        let Some(Callee { in_flight, .. }) = peers.get(&pid) else { return false };
         // Check the length of the outbox itself, because a question stays in the outbox even after
         // its call has ended.
         let is_full = in_flight.outbox.as_ref().is_some_and(|outbox| outbox.len() >= self.outbox);
@@ -132,12 +134,12 @@ impl QuestionLimits {
 
 /// A question that is ready to be sent, together with an outbox that has space for it.
 #[must_use]
-pub(super) struct Admitted {
+pub(super) struct AdmittedQuestion {
     pub(super) outbox: Sender<Envelope>,
     pub(super) question: Envelope,
 }
 
-impl Admitted {
+impl AdmittedQuestion {
     pub(super) fn send(self) {
         // Sending fails only if the server is ending or has failed. In both cases, the server is
         // about to end all calls.
@@ -145,7 +147,7 @@ impl Admitted {
     }
 }
 
-impl InFlight {
+impl InFlightQuestions {
     pub(super) fn call(&self, number: u32) -> Option<CallId> {
         self.by_number.get(&number).copied()
     }
@@ -169,12 +171,12 @@ impl InFlight {
         open_outbox: impl FnOnce() -> Sender<Envelope>,
     ) -> Sender<Envelope> {
         self.by_number.insert(number, call);
-        self.of_sets += usize::from(call.set != SetId::NONE);
+        self.of_sets += usize::from(call.set != CallSetId::NONE);
         self.outbox.get_or_insert_with(open_outbox).clone()
     }
 
     pub(super) fn remove(&mut self, number: u32) {
-        if self.by_number.remove(&number).is_some_and(|call| call.set != SetId::NONE) {
+        if self.by_number.remove(&number).is_some_and(|call| call.set != CallSetId::NONE) {
             self.of_sets -= 1;
         }
     }

@@ -26,18 +26,18 @@ pub(crate) const DECLINED: Bytes = Bytes::from_static(&[0xff]);
 
 /// What an answer says about its question.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum AnswerKind {
     Answered,
     Refused { reason: String },
     Declined,
 }
 
-impl Meaning {
+impl AnswerKind {
     /// Returns the number of the question to which `answer` responds, and whether that question was
     /// answered, refused or declined.
     pub(crate) fn of(answer: &Envelope) -> (u32, Self) {
         let number = QuestionId::of(answer).number;
-        let meaning = if number & FLAG == 0 {
+        let kind = if number & FLAG == 0 {
             Self::Answered
         } else if answer.msg.starts_with(&DECLINED) {
             Self::Declined
@@ -45,7 +45,7 @@ impl Meaning {
             let reason = &answer.msg[..answer.msg.len().min(MAX_REASON)];
             Self::Refused { reason: String::from_utf8_lossy(reason).into_owned() }
         };
-        (number & !FLAG, meaning)
+        (number & !FLAG, kind)
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! An event about a peer, such as a restart, is applied at once to all questions in flight to that
 //! peer, because there are few of them. The event sends no question itself, and only wakes the
-//! waiting calls in the [`Backlog`]. Before the table is unlocked, those calls are
-//! [scheduled](Table::schedule) in the order of their [`Priority`], so no call overtakes another.
+//! waiting calls in the [`CallBacklog`]. Before the table is unlocked, those calls are
+//! [scheduled](CallTable::schedule) in the order of their [`CallPriority`], so no call overtakes another.
 
 #[cfg(test)]
 pub(super) mod inspect;
@@ -15,20 +15,20 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 
 #[cfg(test)]
-use self::inspect::Passed;
-use super::backlog::Backlog;
-use super::call::{Attempt, Call, CallResult, OnAbsence, OnResult};
+use self::inspect::QuestionLogEntry;
+use super::backlog::CallBacklog;
+use super::call::{Call, CallAttempt, CallResult, OnAbsence, OnResult};
 use super::deadline::QuestionId;
-use super::id::{CallId, Priority, SetId};
-use super::peer::{Admitted, Peer, Peers, QuestionLimits, Status};
-use super::refusal::{self, Meaning};
+use super::id::{CallId, CallPriority, CallSetId};
+use super::peer::{AdmittedQuestion, Callee, CalleeStatus, Callees, QuestionLimits};
+use super::refusal::{self, AnswerKind};
 use crate::diagnosis::Diagnosis;
 use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
-use crate::message::{Delivery, Envelope, Recipient};
+use crate::message::{DeliveryOptions, Envelope, Recipient};
 use crate::no_answer::NoAnswer;
 use crate::threads::drain::TIME_TO_RETURN;
-use crate::threads::request::Request;
+use crate::threads::request::OutputRequest;
 use crate::time::Time;
 
 /// The difference between the numbers of two consecutive questions. An application can overwrite
@@ -55,7 +55,7 @@ impl CallLimits {
 
 /// Why a server makes no more calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum CallsEndCause {
     Stopped,
     DrainTimedOut,
     OutboxesDropped,
@@ -63,7 +63,7 @@ pub(crate) enum End {
     Failed,
 }
 
-impl End {
+impl CallsEndCause {
     pub(crate) fn error(self, may_have_run: bool) -> NoAnswer {
         let reason = match self {
             Self::Stopped => "it has shut down or finished, or its `Server` was dropped",
@@ -78,15 +78,15 @@ impl End {
     }
 }
 
-pub(crate) struct Table {
+pub(crate) struct CallTable {
     own: Pid,
     /// The largest question that this server sends, in bytes.
     max_message: u32,
     work_budget: usize,
     limits: QuestionLimits,
     calls: BTreeMap<CallId, Box<Call>>,
-    peers: Peers,
-    backlog: Backlog,
+    peers: Callees,
+    backlog: CallBacklog,
     /// Whether a call may wait for a candidate to become ready. This becomes `false` once a drain
     /// with a fixed deadline has used up its time for waiting for peers.
     waits_for_peers: bool,
@@ -96,35 +96,35 @@ pub(crate) struct Table {
     /// set.
     missed: Option<BTreeSet<Pid>>,
     /// The sets whose results the application still wants.
-    sets: BTreeSet<SetId>,
+    sets: BTreeSet<CallSetId>,
     /// When each open call of a set times out. Calls of `ask` are not listed, because their own
     /// threads time them out.
     timeouts: BTreeSet<(Time, CallId)>,
     /// When the output thread will call `handle_timeout` at the latest.
     alarm: Time,
     /// Wakes the output thread if the table has work before `alarm`.
-    requests: Sender<Request>,
+    requests: Sender<OutputRequest>,
     /// Opens the outbox for the questions to a peer.
     open_outbox: Box<dyn Fn(Pid) -> Sender<Envelope> + Send>,
     next_serial: u64,
     pub(super) next_number: u32,
-    end: Option<End>,
+    end: Option<CallsEndCause>,
     /// The calls that have ended since the table was locked. An abandoned one has no result.
     pub(super) ended: Vec<(Box<Call>, Option<CallResult>)>,
     /// A log of what has happened to the questions, for the simulation.
     #[cfg(test)]
-    passed: Vec<Passed>,
+    question_log: Vec<QuestionLogEntry>,
 }
 
 // What the application does.
-impl Table {
+impl CallTable {
     pub(crate) fn new(
         own: Pid,
         peers: &[Pid],
         max_message: u32,
         outbox_capacity: usize,
         CallLimits { max_in_flight, work_budget }: CallLimits,
-        requests: Sender<Request>,
+        requests: Sender<OutputRequest>,
         open_outbox: impl Fn(Pid) -> Sender<Envelope> + Send + 'static,
     ) -> Self {
         // The table never blocks while it sends a question, so the outbox needs space for at least
@@ -136,8 +136,8 @@ impl Table {
             work_budget,
             limits: QuestionLimits { max_in_flight, outbox },
             calls: BTreeMap::new(),
-            peers: peers.iter().map(|pid| (*pid, Peer::default())).collect(),
-            backlog: Backlog::default(),
+            peers: peers.iter().map(|pid| (*pid, Callee::default())).collect(),
+            backlog: CallBacklog::default(),
             waits_for_peers: true,
             missed: None,
             sets: BTreeSet::new(),
@@ -150,7 +150,7 @@ impl Table {
             end: None,
             ended: Vec::new(),
             #[cfg(test)]
-            passed: Vec::new(),
+            question_log: Vec::new(),
         }
     }
 
@@ -158,15 +158,15 @@ impl Table {
         self.peers.contains_key(&peer)
     }
 
-    pub(crate) fn open_set(&mut self) -> SetId {
-        let set = SetId(self.take_serial());
+    pub(crate) fn open_set(&mut self) -> CallSetId {
+        let set = CallSetId(self.take_serial());
         self.sets.insert(set);
         set
     }
 
     /// Keeps a set from starting further calls. Returns the serial number of the set's newest open
     /// call, or `None` if the set has no open call.
-    pub(super) fn close_set(&mut self, set: SetId) -> Option<u64> {
+    pub(super) fn close_set(&mut self, set: CallSetId) -> Option<u64> {
         self.sets.remove(&set);
         let range = CallId { set, serial: 0 }..=CallId { set, serial: u64::MAX };
         self.calls.range(range).next_back().map(|(id, _)| id.serial)
@@ -175,7 +175,7 @@ impl Table {
     /// Abandons at most `work_budget` calls of a set, going backwards from the serial number
     /// `newest`. Returns the closures of these calls, which must be dropped only after the table is
     /// unlocked. If calls remain, also returns the serial number at which to continue.
-    pub(super) fn abandon(&mut self, set: SetId, newest: u64) -> (Vec<OnResult>, Option<u64>) {
+    pub(super) fn abandon(&mut self, set: CallSetId, newest: u64) -> (Vec<OnResult>, Option<u64>) {
         let range = CallId { set, serial: 0 }..=CallId { set, serial: newest };
         // Abandon the newest calls first. Otherwise an older call would free capacity at its peer,
         // and a waiting call of the same set would use it to send its question.
@@ -196,13 +196,17 @@ impl Table {
     }
 
     /// Starts a call. Returns its question too, if that can be sent at once.
-    pub(super) fn start(&mut self, set: SetId, mut call: Box<Call>) -> (CallId, Option<Admitted>) {
+    pub(super) fn start(
+        &mut self,
+        set: CallSetId,
+        mut call: Box<Call>,
+    ) -> (CallId, Option<AdmittedQuestion>) {
         let id = CallId { set, serial: self.take_serial() };
         if let Some(cause) = self.end {
             self.ended.push((call, Some(Err(cause.error(false)))));
             return (id, None);
         }
-        if set != SetId::NONE {
+        if set != CallSetId::NONE {
             if !self.sets.contains(&set) {
                 self.ended.push((call, None));
                 return (id, None);
@@ -210,7 +214,7 @@ impl Table {
             self.timeouts.insert((call.times_out_at, id));
             self.set_alarm(call.times_out_at);
         }
-        let priority = Priority::of(id);
+        let priority = CallPriority::of(id);
         // Send at once only if the backlog has nothing to schedule. Otherwise this call could
         // overtake an older one that wants the same peer.
         let target = call.route.target(&self.peers).filter(|_| self.backlog.is_idle());
@@ -233,7 +237,7 @@ impl Table {
         if time < self.alarm {
             self.alarm = Time::START;
             // Sending fails only if the output thread has exited, and then no call is left open.
-            let _ = self.requests.send(Request::TimeOutCalls);
+            let _ = self.requests.send(OutputRequest::TimeOutCalls);
         }
     }
 
@@ -250,7 +254,7 @@ impl Table {
 }
 
 // What the input and output threads report.
-impl Table {
+impl CallTable {
     pub(crate) fn add(&mut self, peer: Pid) {
         self.peers.entry(peer).or_default();
     }
@@ -258,7 +262,7 @@ impl Table {
     /// Removes a peer. Its calls fail at once, unless they can turn to another candidate.
     pub(crate) fn remove(&mut self, peer: Pid) {
         #[cfg(test)]
-        self.passed.push(Passed::Departed(peer));
+        self.question_log.push(QuestionLogEntry::Departed(peer));
         for (id, attempt) in self.attempts(peer, |_| true) {
             self.fail(id, attempt.peer_gone());
         }
@@ -267,11 +271,11 @@ impl Table {
     }
 
     /// Records that a process of a peer has come up. The process gets new questions only once it is
-    /// also [known to hear this server](Peer::confirmed).
+    /// also [known to hear this server](Callee::confirmed).
     pub(crate) fn note_up(&mut self, pid: Pid, process: Incarnation) {
         let session = self.take_serial();
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        peer.status = Status::Up(process);
+        peer.status = CalleeStatus::Up(process);
         peer.session = session;
         peer.last_process = None;
         self.backlog.wake_all();
@@ -280,18 +284,18 @@ impl Table {
     /// Records that a peer is away, so that it gets no new questions. The questions that are
     /// already in flight to the peer stay open.
     pub(crate) fn note_away(&mut self, pid: Pid) {
-        self.set_status(pid, Status::Away);
+        self.set_status(pid, CalleeStatus::Away);
     }
 
     /// Records that a peer has finished. As after [`note_away`](Self::note_away), the peer gets no
     /// new questions, and the questions in flight stay open.
     pub(crate) fn note_finished(&mut self, pid: Pid) {
-        self.set_status(pid, Status::Finished);
+        self.set_status(pid, CalleeStatus::Finished);
     }
 
-    fn set_status(&mut self, pid: Pid, status: Status) {
+    fn set_status(&mut self, pid: Pid, status: CalleeStatus) {
         #[cfg(test)]
-        self.passed.push(Passed::Departed(pid));
+        self.question_log.push(QuestionLogEntry::Departed(pid));
         let Some(peer) = self.peers.get_mut(&pid) else { return };
         peer.status = status;
         self.backlog.wake_all();
@@ -340,7 +344,8 @@ impl Table {
     pub(crate) fn note_stopping(&mut self, pid: Pid, process: Incarnation, unread: &[Envelope]) {
         for question in unread {
             #[cfg(test)]
-            self.passed.push(Passed::Unread { peer: pid, question: question.clone() });
+            self.question_log
+                .push(QuestionLogEntry::Unread { peer: pid, question: question.clone() });
             if let Some(attempt) = self.attempt_mut(pid, question) {
                 attempt.may_have_run = false;
             }
@@ -357,7 +362,7 @@ impl Table {
         &mut self,
         pid: Pid,
         process: Incarnation,
-        is_hopeless: impl Fn(&Attempt) -> bool,
+        is_hopeless: impl Fn(&CallAttempt) -> bool,
     ) {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
         let is_new = peer.stopped.replace(process) != Some(process);
@@ -374,12 +379,12 @@ impl Table {
         let closed = self.peers.get(&pid).and_then(|peer| peer.closed);
         let Some(attempt) = self.attempt_mut(pid, question) else {
             #[cfg(test)]
-            self.passed.push(Passed::Withheld(question.clone()));
+            self.question_log.push(QuestionLogEntry::Withheld(question.clone()));
             return false;
         };
         attempt.may_have_run = closed != Some(attempt.process);
         #[cfg(test)]
-        self.passed.push(Passed::Released(question.clone()));
+        self.question_log.push(QuestionLogEntry::Released(question.clone()));
         true
     }
 
@@ -387,18 +392,18 @@ impl Table {
     pub(crate) fn answer(&mut self, mut answer: Envelope) {
         // Clear the delivery options that the answering server has set, so that they do not apply
         // if the application forwards the answer.
-        answer.delivery = Delivery::NONE;
+        answer.delivery = DeliveryOptions::NONE;
         #[cfg(test)]
-        self.passed.push(Passed::Answer(answer.clone()));
+        self.question_log.push(QuestionLogEntry::Answer(answer.clone()));
         let pid = answer.from;
-        let (number, meaning) = Meaning::of(&answer);
+        let (number, kind) = AnswerKind::of(&answer);
         let Some(id) = self.call_of(pid, number) else { return };
-        match meaning {
-            Meaning::Answered => self.close(id, Some(Ok(answer))),
-            Meaning::Refused { reason } => {
+        match kind {
+            AnswerKind::Answered => self.close(id, Some(Ok(answer))),
+            AnswerKind::Refused { reason } => {
                 self.close(id, Some(Err(NoAnswer::Refused { pid, reason })));
             }
-            Meaning::Declined => self.skip(id, None),
+            AnswerKind::Declined => self.skip(id, None),
         }
     }
 
@@ -408,7 +413,11 @@ impl Table {
     /// means that the peer has removed this server, perhaps just after it read the question.
     pub(crate) fn return_to_asker(&mut self, pid: Pid, question: &Envelope, reason: ReturnReason) {
         #[cfg(test)]
-        self.passed.push(Passed::Returned { peer: pid, question: question.clone(), reason });
+        self.question_log.push(QuestionLogEntry::Returned {
+            peer: pid,
+            question: question.clone(),
+            reason,
+        });
         self.backlog.unblock(pid);
         let Some(id) = self.call_of(pid, QuestionId::of(question).number) else { return };
         let Some(attempt) = self.calls.get(&id).and_then(|call| call.attempt) else { return };
@@ -428,7 +437,7 @@ impl Table {
 
     /// Times out the overdue calls of sets, at most `work_budget` of them. Returns when to call
     /// this method again. If the table has work before that time, it sends the output thread a
-    /// [request](Request::TimeOutCalls).
+    /// [request](OutputRequest::TimeOutCalls).
     pub(crate) fn handle_timeout(&mut self, now: Time) -> Time {
         for _ in 0..self.work_budget {
             let Some(&(_, id)) = self.timeouts.first().filter(|(time, _)| now >= *time) else {
@@ -476,12 +485,12 @@ impl Table {
     }
 
     /// Fails all open calls, and all later ones. Only the first cause counts.
-    pub(crate) fn end(&mut self, cause: End) {
+    pub(crate) fn end(&mut self, cause: CallsEndCause) {
         let cause = *self.end.get_or_insert(cause);
         self.timeouts.clear();
-        self.backlog = Backlog::default();
+        self.backlog = CallBacklog::default();
         for peer in self.peers.values_mut() {
-            *peer = Peer::default();
+            *peer = Callee::default();
         }
         for call in mem::take(&mut self.calls).into_values() {
             let error = cause.error(call.may_have_run());
@@ -491,7 +500,7 @@ impl Table {
 }
 
 // How a call goes from one state to the next.
-impl Table {
+impl CallTable {
     /// Advances the waiting calls that are able to proceed. If they exceed the work budget, the
     /// output thread schedules the rest.
     pub(super) fn schedule(&mut self) {
@@ -507,7 +516,7 @@ impl Table {
     }
 
     /// Decides whether the head of a queue sends its question, keeps waiting, or fails.
-    fn route(&mut self, head: Priority) {
+    fn route(&mut self, head: CallPriority) {
         let id = head.call();
         let Some(call) = self.calls.get(&id) else { return };
         match call.route.target(&self.peers) {
@@ -521,7 +530,7 @@ impl Table {
 
     /// Returns whether a peer has capacity for a call's question, and no call with a higher
     /// priority is waiting for that capacity.
-    fn may_send(&self, pid: Pid, call: Priority) -> bool {
+    fn may_send(&self, pid: Pid, call: CallPriority) -> bool {
         self.backlog.first_blocked(pid).is_none_or(|first| call <= first)
             && self.limits.admits(&self.peers, pid, call)
     }
@@ -543,14 +552,14 @@ impl Table {
 
     fn send_waiting(&mut self, id: CallId, pid: Pid) {
         let Some(mut call) = self.calls.remove(&id) else { return };
-        self.backlog.remove(&call.route, Priority::of(id));
+        self.backlog.remove(&call.route, CallPriority::of(id));
         if let Some(question) = self.begin_attempt(id, &mut call, pid) {
             question.send();
         }
         self.calls.insert(id, call);
     }
 
-    fn begin_attempt(&mut self, id: CallId, call: &mut Call, pid: Pid) -> Option<Admitted> {
+    fn begin_attempt(&mut self, id: CallId, call: &mut Call, pid: Pid) -> Option<AdmittedQuestion> {
         let peer = self.peers.get_mut(&pid)?;
         let process = peer.ready_process()?;
         // Skip numbers that are still in use. The numbers wrap around, and a call with a long
@@ -562,15 +571,15 @@ impl Table {
                 break number;
             }
         };
-        let question = call.begin(Attempt { peer: pid, process, number, may_have_run: false });
+        let question = call.begin(CallAttempt { peer: pid, process, number, may_have_run: false });
         #[cfg(test)]
-        self.passed.push(Passed::Asked(question.clone()));
+        self.question_log.push(QuestionLogEntry::Asked(question.clone()));
         let outbox = peer.in_flight.insert(id, number, || (self.open_outbox)(pid));
-        Some(Admitted { outbox, question })
+        Some(AdmittedQuestion { outbox, question })
     }
 
     /// Frees a question's capacity at its peer. If it is still in the outbox, `release` drops it.
-    fn end_attempt(&mut self, attempt: Attempt) {
+    fn end_attempt(&mut self, attempt: CallAttempt) {
         let Some(peer) = self.peers.get_mut(&attempt.peer) else { return };
         peer.in_flight.remove(attempt.number);
         self.backlog.unblock(attempt.peer);
@@ -579,7 +588,7 @@ impl Table {
     /// Closes the open questions to `peer` for which `is_hopeless` says that no answer will come.
     /// If a question may have run, its call fails. Otherwise the call returns to the backlog to ask
     /// again.
-    fn give_up(&mut self, peer: Pid, is_hopeless: impl Fn(&Attempt) -> bool) {
+    fn give_up(&mut self, peer: Pid, is_hopeless: impl Fn(&CallAttempt) -> bool) {
         for (id, attempt) in self.attempts(peer, is_hopeless) {
             if attempt.may_have_run {
                 self.close(id, Some(Err(attempt.peer_gone())));
@@ -620,9 +629,9 @@ impl Table {
             return self.close(id, None);
         }
         #[cfg(test)]
-        self.passed.push(Passed::Repeated(call.msg.clone()));
+        self.question_log.push(QuestionLogEntry::Repeated(call.msg.clone()));
         let Some(attempt) = call.attempt.take() else { return };
-        self.backlog.push(&call.route, Priority::of(id));
+        self.backlog.push(&call.route, CallPriority::of(id));
         self.end_attempt(attempt);
     }
 
@@ -638,12 +647,12 @@ impl Table {
 
     fn close(&mut self, id: CallId, mut result: Option<CallResult>) {
         let Some(call) = self.calls.remove(&id) else { return };
-        if id.set != SetId::NONE {
+        if id.set != CallSetId::NONE {
             self.timeouts.remove(&(call.times_out_at, id));
         }
         match call.attempt {
             Some(attempt) => self.end_attempt(attempt),
-            None => self.backlog.remove(&call.route, Priority::of(id)),
+            None => self.backlog.remove(&call.route, CallPriority::of(id)),
         }
         if let Some(Err(error)) = &mut result {
             error
@@ -668,13 +677,17 @@ impl Table {
         self.peers.get(&peer)?.in_flight.call(number)
     }
 
-    fn attempt_mut(&mut self, peer: Pid, question: &Envelope) -> Option<&mut Attempt> {
+    fn attempt_mut(&mut self, peer: Pid, question: &Envelope) -> Option<&mut CallAttempt> {
         let id = self.call_of(peer, QuestionId::of(question).number)?;
         self.calls.get_mut(&id)?.attempt.as_mut()
     }
 
     /// Returns the selected questions that are in flight to a peer, oldest first.
-    fn attempts(&self, peer: Pid, select: impl Fn(&Attempt) -> bool) -> Vec<(CallId, Attempt)> {
+    fn attempts(
+        &self,
+        peer: Pid,
+        select: impl Fn(&CallAttempt) -> bool,
+    ) -> Vec<(CallId, CallAttempt)> {
         let calls = self.peers.get(&peer).map(|peer| peer.in_flight.calls()).unwrap_or_default();
         let attempt = |id| Some((id, self.calls.get(&id)?.attempt.filter(&select)?));
         calls.into_iter().filter_map(attempt).collect()

@@ -10,7 +10,7 @@ use crate::id::Incarnation;
 use crate::no_answer::NoAnswer;
 use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
 use crate::threads::drain::TIME_TO_RETURN;
-use crate::threads::request::Request;
+use crate::threads::request::OutputRequest;
 
 const MAX_IN_FLIGHT: usize = CallLimits::DEFAULT.max_in_flight;
 const BUDGET: usize = CallLimits::DEFAULT.work_budget;
@@ -22,10 +22,10 @@ const GONE_UNRUN: NoAnswer = NoAnswer::PeerGone { pid: PEER, diagnosis: None, ma
 
 /// A table whose peers share one outbox for two questions. The first process of `PEER` is up.
 struct Bench {
-    questions: Arc<Questions>,
+    call_table: Arc<SharedCallTable>,
     clock: VirtualClock,
     outbox: Receiver<Envelope>,
-    requests: Receiver<Request>,
+    requests: Receiver<OutputRequest>,
     /// For new calls.
     on_absence: OnAbsence,
 }
@@ -36,16 +36,23 @@ impl Bench {
         let (sender, outbox) = unbounded();
         let (wake, requests) = unbounded();
         let open_outbox = move |_| sender.clone();
-        let table =
-            Table::new(OWN, &[PEER, OTHER], u32::MAX, 2, CallLimits::DEFAULT, wake, open_outbox);
-        let questions = Questions::new(table, Arc::new(clock.clone()), Arc::default());
-        let bench = Self { questions, clock, outbox, requests, on_absence: OnAbsence::Wait };
+        let table = CallTable::new(
+            OWN,
+            &[PEER, OTHER],
+            u32::MAX,
+            2,
+            CallLimits::DEFAULT,
+            wake,
+            open_outbox,
+        );
+        let call_table = SharedCallTable::new(table, Arc::new(clock.clone()), Arc::default());
+        let bench = Self { call_table, clock, outbox, requests, on_absence: OnAbsence::Wait };
         bench.bring_up(PEER, FIRST);
         bench
     }
 
-    fn table(&self) -> LockedTable<'_> {
-        self.questions.lock()
+    fn table(&self) -> CallTableGuard<'_> {
+        self.call_table.lock()
     }
 
     fn bring_up(&self, peer: Pid, process: Incarnation) {
@@ -55,13 +62,13 @@ impl Bench {
 
     fn start(
         &self,
-        set: Option<SetId>,
+        set: Option<CallSetId>,
         peers: &[Pid],
         msg: String,
     ) -> (CallId, Receiver<CallResult>) {
         let (sender, result) = bounded(1);
         let on_result = move |result| drop(sender.send(result));
-        (self.questions.start(set, peers, self.on_absence, msg.into(), TIMEOUT, on_result), result)
+        (self.call_table.start(set, peers, self.on_absence, msg.into(), TIMEOUT, on_result), result)
     }
 
     fn ask(&self, peers: &[Pid]) -> Receiver<CallResult> {
@@ -70,7 +77,7 @@ impl Bench {
 
     /// Empties the outbox, and returns the questions that may leave.
     fn send(&self) -> Vec<Envelope> {
-        self.outbox.try_iter().filter(|question| self.questions.release(question)).collect()
+        self.outbox.try_iter().filter(|question| self.call_table.release(question)).collect()
     }
 
     #[track_caller]
@@ -121,7 +128,7 @@ fn a_question_that_is_dropped_from_its_outbox_counts_as_expired_only_after_its_t
         bench.table().note_gone(PEER);
         bench.clock.set(now);
         assert_eq!(bench.send(), []);
-        assert_eq!(bench.questions.counters.snapshot(now).expired_questions, expired);
+        assert_eq!(bench.call_table.counters.snapshot(now).expired_questions, expired);
     }
 }
 
@@ -306,7 +313,7 @@ fn an_abandoned_set_sends_nothing_more_and_leaves_the_others_alone() {
         bench.start(Some(abandoned), &[peer], "abandoned".into());
     }
     bench.start(Some(kept), &[PEER], "kept".into());
-    bench.questions.abandon(abandoned);
+    bench.call_table.abandon(abandoned);
     bench.start(Some(abandoned), &[PEER], "too late".into());
     bench.bring_up(OTHER, FIRST);
     assert_eq!(bench.send_one().msg, "kept");
@@ -318,7 +325,7 @@ fn only_a_call_that_times_out_first_wakes_the_output_thread() {
     let bench = Bench::new();
     let set = bench.table().open_set();
     let (_, first) = bench.start(Some(set), &[OTHER], "first".into());
-    assert_matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls));
+    assert_matches!(bench.requests.try_recv(), Ok(OutputRequest::TimeOutCalls));
     assert_eq!(bench.table().handle_timeout(at(0)), at(0) + TIMEOUT);
 
     bench.clock.set(at(1));
@@ -331,7 +338,7 @@ fn only_a_call_that_times_out_first_wakes_the_output_thread() {
 }
 
 /// Starts this many calls in a new set, and lets the questions leave that may.
-fn start_many(bench: &Bench, count: usize, peers: &[Pid]) -> (SetId, Vec<Envelope>) {
+fn start_many(bench: &Bench, count: usize, peers: &[Pid]) -> (CallSetId, Vec<Envelope>) {
     let set = bench.table().open_set();
     for number in 0..count {
         bench.start(Some(set), peers, number.to_string());
@@ -375,7 +382,7 @@ fn abandoned_questions_stay_in_flight_until_they_are_answered_but_are_never_repe
     let bench = Bench::new();
     bench.bring_up(OTHER, FIRST);
     let (set, sent) = start_many(&bench, BUDGET * 2 + 1, &[PEER, OTHER]);
-    bench.questions.abandon(set);
+    bench.call_table.abandon(set);
     assert_eq!(bench.table().open_calls().len(), 0);
     assert_eq!(start_many(&bench, 5, &[PEER]).1, []);
 
@@ -393,7 +400,7 @@ fn many_calls_fail_and_time_out_in_several_steps() {
     bench.table().handle_timeout(at(0));
     bench.requests.try_iter().count();
     bench.table().remove(OTHER);
-    assert_matches!(bench.requests.try_recv(), Ok(Request::TimeOutCalls));
+    assert_matches!(bench.requests.try_recv(), Ok(OutputRequest::TimeOutCalls));
     // Whoever locks the table does one more step.
     assert_eq!([count(), count(), count()], [BUDGET * 2, BUDGET, 0]);
 
@@ -448,9 +455,9 @@ fn a_new_call_does_not_overtake_one_that_has_yet_to_be_scheduled() {
 #[test]
 fn no_question_leaves_after_the_end_even_if_a_peer_comes_up() {
     let bench = Bench::new();
-    bench.table().end(End::Stopped);
+    bench.table().end(CallsEndCause::Stopped);
     bench.bring_up(PEER, SECOND);
-    assert_eq!(error(&bench.ask(&[PEER])), End::Stopped.error(false));
+    assert_eq!(error(&bench.ask(&[PEER])), CallsEndCause::Stopped.error(false));
     assert_eq!(bench.send(), []);
 }
 
@@ -463,7 +470,7 @@ fn a_new_call_does_not_take_the_space_of_a_question_that_is_just_leaving() {
     }
     let leaving = bench.outbox.recv().unwrap();
     bench.start(Some(set), &[PEER, OTHER], "3".into());
-    assert!(bench.questions.release(&leaving));
+    assert!(bench.call_table.release(&leaving));
     assert_eq!(messages(&bench.send()), ["1", "2", "3"]);
 }
 

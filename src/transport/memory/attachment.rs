@@ -6,18 +6,20 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Sender, bounded};
 
-use super::driver::Driver;
+use super::driver::NetworkDriver;
 use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
-use crate::transport::memory::network::{Ends, Route};
-use crate::transport::memory::{MemoryInlet, MemoryOutlet, Owner, Sent};
-use crate::transport::{Binding, Dialer, Outlet};
+use crate::transport::memory::network::{ConnectionEnds, NetworkRoute};
+use crate::transport::memory::{
+    ConnectionOwner, MemoryFrameReceiver, MemoryFrameSender, NetworkRequest,
+};
+use crate::transport::{Dialer, FrameSender, TransportBinding};
 
 /// Makes the server `own` listen at `url` in the simulated network, and returns that server's
 /// transport.
-pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Binding> {
-    let (inlet, waker, arrivals) = MemoryInlet::new();
+pub(crate) fn listen(network: &NetworkDriver, own: Pid, url: &str) -> io::Result<TransportBinding> {
+    let (frame_receiver, waker, arrivals) = MemoryFrameReceiver::new();
     let url = Arc::<str>::from(url);
     let address = Arc::clone(&url);
     network.check()?;
@@ -26,9 +28,12 @@ pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Bindin
     let listening = DropGuard::new(network.clone(), move |network| {
         network.with(|network, _| network.stop_listening(&url));
     });
-    Ok(Binding {
+    Ok(TransportBinding {
         dialer: Box::new(NetworkDialer { network: network.clone(), own, notify }),
-        inlet: Box::new(MemoryInlet { _address: Some(Box::new(listening)), ..inlet }),
+        frame_receiver: Box::new(MemoryFrameReceiver {
+            _address: Some(Box::new(listening)),
+            ..frame_receiver
+        }),
         waker: Box::new(waker),
         notified,
     })
@@ -36,31 +41,36 @@ pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Bindin
 
 /// Connects a server to its peers.
 struct NetworkDialer {
-    network: Driver,
+    network: NetworkDriver,
     own: Pid,
     notify: Sender<()>,
 }
 
 impl Dialer for NetworkDialer {
-    fn outlet(&self, peer: Pid, url: &Endpoint, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
-        let (owner, events) = Owner::new(self.notify.clone());
-        let ends = Ends {
-            route: Route { from: self.own, to: peer },
+    fn frame_sender(
+        &self,
+        peer: Pid,
+        url: &Endpoint,
+        _keys: Option<&Arc<Keyring>>,
+    ) -> Box<dyn FrameSender> {
+        let (owner, events) = ConnectionOwner::new(self.notify.clone());
+        let ends = ConnectionEnds {
+            route: NetworkRoute { from: self.own, to: peer },
             address: url.to_string().into(),
             owner,
         };
         let id = self.network.with(|network, _| network.add(ends));
-        // The connection exists for as long as the outlet does.
+        // The connection exists for as long as the frame sender does.
         let network = DropGuard::new(self.network.clone(), move |network| {
             network.with(|network, _| network.remove(id));
         });
-        let send = move |sent: Sent| -> io::Result<()> {
+        let send = move |sent: NetworkRequest| -> io::Result<()> {
             network.with(|network, now| match sent {
-                Sent::Frame(frame) => network.send(id, &frame, now),
-                Sent::Connect => network.connect(id, now),
+                NetworkRequest::Frame(frame) => network.send(id, &frame, now),
+                NetworkRequest::Connect => network.connect(id, now),
             });
             Ok(())
         };
-        Box::new(MemoryOutlet { send: Box::new(send), events })
+        Box::new(MemoryFrameSender { send: Box::new(send), events })
     }
 }

@@ -10,7 +10,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::sync::Mutex;
 use crate::time::Time;
-use crate::transport::memory::network::Network;
+use crate::transport::memory::network::SimulatedNetwork;
 use crate::wait;
 
 /// A shared handle to a simulated network.
@@ -19,16 +19,16 @@ use crate::wait;
 /// Between accesses, a timer thread delivers frames and fires timeouts. That thread exits when the
 /// last handle is dropped.
 #[derive(Clone)]
-pub(crate) struct Driver {
-    network: Arc<Mutex<Network>>,
+pub(crate) struct NetworkDriver {
+    network: Arc<Mutex<SimulatedNetwork>>,
     start: Instant,
     wake_timer: Sender<()>,
     has_timer: bool,
 }
 
-impl Driver {
+impl NetworkDriver {
     pub(crate) fn start(seed: u64) -> Self {
-        let network = Arc::new(Mutex::new(Network::new(seed)));
+        let network = Arc::new(Mutex::new(SimulatedNetwork::new(seed)));
         let start = Instant::now();
         let (wake_timer, wake_ups) = bounded(1);
         let shared = Arc::clone(&network);
@@ -45,7 +45,7 @@ impl Driver {
 
     /// Calls `change` with the locked network and the current time, and then delivers the frames
     /// and fires the timeouts whose time has come.
-    pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Network, Time) -> T) -> T {
+    pub(crate) fn with<T>(&self, change: impl FnOnce(&mut SimulatedNetwork, Time) -> T) -> T {
         let mut network = self.network.lock();
         let before = network.poll_timeout();
         let now = Time::after_start(self.start.elapsed());
@@ -60,13 +60,13 @@ impl Driver {
     }
 }
 
-impl fmt::Debug for Driver {
+impl fmt::Debug for NetworkDriver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Driver").finish_non_exhaustive()
     }
 }
 
-fn run_timer(network: &Mutex<Network>, start: Instant, wake_ups: &Receiver<()>) {
+fn run_timer(network: &Mutex<SimulatedNetwork>, start: Instant, wake_ups: &Receiver<()>) {
     let mut timeout = Duration::MAX;
     while wait::recv_timeout(wake_ups, timeout) != Err(RecvTimeoutError::Disconnected) {
         let mut network = network.lock();

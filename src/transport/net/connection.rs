@@ -14,16 +14,16 @@ use crate::time::Time;
 
 /// Looks up one peer, and performs the transport's handshake on new connections to it. The methods
 /// run on the background thread of a connection attempt, so they may block.
-pub(crate) trait Opener: Send + Sync {
+pub(crate) trait ConnectionOpener: Send + Sync {
     /// Looks up the addresses of the peer's url, and blocks until DNS answers.
-    fn resolve(&self, url: &Endpoint) -> io::Result<Vec<Candidate>>;
+    fn resolve(&self, url: &Endpoint) -> io::Result<Vec<CandidateAddress>>;
 
     /// Completes a handshake within `timeout`. The caller passes a `socket` that is in blocking
     /// mode and already connected to `candidate`.
     fn open(
         &self,
         socket: Socket,
-        candidate: &Candidate,
+        candidate: &CandidateAddress,
         keys: Option<&Arc<Keyring>>,
         timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError>;
@@ -56,7 +56,7 @@ pub(crate) trait Connection: Send {
 
 /// One of the addresses at which the peer may be listening.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Candidate {
+pub(crate) struct CandidateAddress {
     pub(crate) address: SockAddr,
     /// `address` as a url, such as `tcp://10.0.0.1:4001`. It contains no host name.
     pub(crate) url: Endpoint,

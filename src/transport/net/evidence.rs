@@ -13,7 +13,7 @@ use crate::stats::ConnectionFailure;
 
 /// The evidence that a failed address is the one that the peer uses, from weakest to strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Evidence {
+pub(super) enum AddressEvidence {
     /// Nothing listens at `::1`. That is normal, because a server at `localhost` uses `127.0.0.1`.
     Ipv6Loopback,
     /// The address leads to this server, or to another one on this machine.
@@ -38,7 +38,7 @@ pub(super) enum Evidence {
     LastAddress,
 }
 
-impl Evidence {
+impl AddressEvidence {
     /// Returns the evidence for an address that did not accept the connection.
     pub(super) fn of_connect(address: &SockAddr, error: &io::Error) -> Self {
         let is_ipv6_loopback = address.as_socket().is_some_and(|it| it.ip() == Ipv6Addr::LOCALHOST);
@@ -87,15 +87,18 @@ mod tests {
         // This address is reserved for documentation, so no machine uses it.
         let remote = address("203.0.113.1:4001");
         let likeliest_first = [
-            Evidence::of_handshake(&remote, ConnectionFailure::Keys(KeyMismatch::OwnKeyRejected)),
-            Evidence::of_handshake(&remote, ConnectionFailure::Unanswered),
-            Evidence::of_connect(&remote, &ConnectionRefused.into()),
-            Evidence::of_connect(&remote, &TimedOut.into()),
-            Evidence::of_handshake(&remote, ConnectionFailure::OtherServer),
-            Evidence::of_connect(&local, &ConnectionRefused.into()),
-            Evidence::of_connect(&remote, &NetworkUnreachable.into()),
-            Evidence::of_handshake(&local, ConnectionFailure::OtherServer),
-            Evidence::of_connect(&address("[::1]:4001"), &ConnectionRefused.into()),
+            AddressEvidence::of_handshake(
+                &remote,
+                ConnectionFailure::Keys(KeyMismatch::OwnKeyRejected),
+            ),
+            AddressEvidence::of_handshake(&remote, ConnectionFailure::Unanswered),
+            AddressEvidence::of_connect(&remote, &ConnectionRefused.into()),
+            AddressEvidence::of_connect(&remote, &TimedOut.into()),
+            AddressEvidence::of_handshake(&remote, ConnectionFailure::OtherServer),
+            AddressEvidence::of_connect(&local, &ConnectionRefused.into()),
+            AddressEvidence::of_connect(&remote, &NetworkUnreachable.into()),
+            AddressEvidence::of_handshake(&local, ConnectionFailure::OtherServer),
+            AddressEvidence::of_connect(&address("[::1]:4001"), &ConnectionRefused.into()),
         ];
         assert!(likeliest_first.is_sorted_by(|a, b| a > b), "{likeliest_first:?}");
     }

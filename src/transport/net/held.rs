@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// may be a slice of a large message, and then keeps the whole message in memory although only the
 /// slice is counted. Admitting scattered slices of many messages could therefore use far more
 /// memory than the limit.
-pub(crate) struct Held {
+pub(crate) struct QueuedBytes {
     /// The number of queued bytes. The counter does not synchronize any other data, so relaxed
     /// ordering is enough.
     bytes: Arc<AtomicUsize>,
@@ -25,14 +25,14 @@ pub(crate) struct Held {
     full: bool,
 }
 
-/// Counts one queued frame body against its connection's memory limit (see `Held`), until this
+/// Counts one queued frame body against its connection's memory limit (see `QueuedBytes`), until this
 /// guard is dropped.
-pub(crate) struct Counted {
+pub(crate) struct QueuedBytesGuard {
     bytes: usize,
     sum: Arc<AtomicUsize>,
 }
 
-impl Held {
+impl QueuedBytes {
     /// Creates the counter for a connection that may queue `limit` bytes of frame bodies.
     pub(crate) fn new(limit: usize) -> Self {
         Self { bytes: Arc::default(), limit, full: false }
@@ -54,13 +54,13 @@ impl Held {
     }
 
     /// Adds `len` bytes to the count, until the returned guard is dropped.
-    pub(crate) fn count(&self, len: usize) -> Counted {
+    pub(crate) fn count(&self, len: usize) -> QueuedBytesGuard {
         self.bytes.fetch_add(len, Ordering::Relaxed);
-        Counted { bytes: len, sum: self.bytes.clone() }
+        QueuedBytesGuard { bytes: len, sum: self.bytes.clone() }
     }
 }
 
-impl Drop for Counted {
+impl Drop for QueuedBytesGuard {
     fn drop(&mut self) {
         self.sum.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -72,33 +72,33 @@ mod tests {
 
     #[test]
     fn bodies_are_held_up_to_the_limit() {
-        let mut held = Held::new(100);
-        let mut counted = Vec::new();
+        let mut queued_bytes = QueuedBytes::new(100);
+        let mut guard = Vec::new();
         for _ in 0..5 {
-            if held.admits(30) {
-                counted.push(held.count(30));
+            if queued_bytes.admits(30) {
+                guard.push(queued_bytes.count(30));
             }
         }
-        assert_eq!(counted.len(), 3);
+        assert_eq!(guard.len(), 3);
     }
 
     #[test]
     fn a_single_body_may_exceed_the_limit() {
-        let mut held = Held::new(100);
-        assert!(held.admits(1_000));
-        let _counted = held.count(1_000);
-        assert!(!held.admits(1));
+        let mut queued_bytes = QueuedBytes::new(100);
+        assert!(queued_bytes.admits(1_000));
+        let _guard = queued_bytes.count(1_000);
+        assert!(!queued_bytes.admits(1));
     }
 
     #[test]
     fn after_a_dropped_body_all_are_dropped_until_nothing_is_held() {
-        let mut held = Held::new(100);
-        let first = held.count(30);
-        let second = held.count(60);
-        assert!(!held.admits(30));
+        let mut queued_bytes = QueuedBytes::new(100);
+        let first = queued_bytes.count(30);
+        let second = queued_bytes.count(60);
+        assert!(!queued_bytes.admits(30));
         drop(first);
-        assert!(!held.admits(10));
+        assert!(!queued_bytes.admits(10));
         drop(second);
-        assert!(held.admits(10));
+        assert!(queued_bytes.admits(10));
     }
 }

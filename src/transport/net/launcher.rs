@@ -4,10 +4,10 @@ use std::io;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::attempt::{Attempt, AttemptResult};
+use super::attempt::{AttemptResult, ConnectAttempt};
 use crate::spawn::spawn;
-use crate::trace::Scope;
-use crate::transport::Timeouts;
+use crate::trace::LogContext;
+use crate::transport::ConnectTimeouts;
 use crate::wait;
 
 /// How many connection attempts may wait for the standby thread, which runs them when no new thread
@@ -21,24 +21,24 @@ const CAPACITY: usize = 256;
 /// a standby thread in advance, which runs such attempts one after another. The standby thread
 /// exits when the last clone of the launcher is dropped.
 #[derive(Clone)]
-pub(crate) struct Launcher {
-    standby: Sender<Launch>,
+pub(crate) struct AttemptLauncher {
+    standby: Sender<AttemptLaunch>,
     /// Wakes the output thread when an attempt to connect ends.
     notify: Sender<()>,
 }
 
 #[derive(Clone)]
-struct Launch {
-    attempt: Attempt,
-    timeouts: Timeouts,
-    scope: Scope,
+struct AttemptLaunch {
+    attempt: ConnectAttempt,
+    timeouts: ConnectTimeouts,
+    scope: LogContext,
     outcome: Sender<AttemptResult>,
     notify: Sender<()>,
 }
 
-impl Launcher {
+impl AttemptLauncher {
     pub(crate) fn new(notify: Sender<()>) -> io::Result<Self> {
-        let (standby, launches) = bounded::<Launch>(CAPACITY);
+        let (standby, launches) = bounded::<AttemptLaunch>(CAPACITY);
         spawn("connect-standby", move || {
             while let Ok(launch) = wait::recv(&launches) {
                 launch.run();
@@ -50,11 +50,16 @@ impl Launcher {
     /// Starts an attempt, and returns the channel on which its outcome will arrive. If no thread
     /// can be spawned and the standby thread's queue is full, the attempt does not run, and the
     /// returned channel is disconnected.
-    pub(super) fn launch(&self, attempt: Attempt, timeouts: Timeouts) -> Receiver<AttemptResult> {
+    pub(super) fn launch(
+        &self,
+        attempt: ConnectAttempt,
+        timeouts: ConnectTimeouts,
+    ) -> Receiver<AttemptResult> {
         let (outcome, receiver) = bounded(1);
         let name = format!("connect-{}", attempt.peer);
         let notify = self.notify.clone();
-        let launch = Launch { attempt, timeouts, scope: Scope::current(), outcome, notify };
+        let launch =
+            AttemptLaunch { attempt, timeouts, scope: LogContext::current(), outcome, notify };
         // `spawn` consumes its closure even if it fails, so give it a copy, and keep the original
         // for the standby thread.
         let copy = launch.clone();
@@ -68,7 +73,7 @@ impl Launcher {
     }
 }
 
-impl Launch {
+impl AttemptLaunch {
     fn run(self) {
         let outcome = self.scope.within(|| self.attempt.run(self.timeouts));
         // Sending fails if the server has stopped or has abandoned this attempt. The outcome is not

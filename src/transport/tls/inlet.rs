@@ -16,14 +16,14 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use socket2::Socket;
 
-use super::listener::{Accepted, Listener};
-use super::lookup::Lookup;
-use super::watcher::{Watcher, token};
+use super::listener::{AcceptedConnection, Listener};
+use super::lookup::AddressLookup;
+use super::watcher::{SocketWatcher, token};
 use crate::key::Keyring;
 use crate::trace::log;
 use crate::transport::net::stream;
-use crate::transport::tls::protocol::{Acceptor, Action};
-use crate::transport::{Inlet, Received, Rejected};
+use crate::transport::tls::protocol::{AcceptorAction, TlsAcceptor};
+use crate::transport::{FrameReceiver, ReceivedFrame, RejectedConnection};
 
 /// The mio token of the event with which the output thread wakes the input thread. No socket uses
 /// this token.
@@ -54,8 +54,8 @@ const ACCEPTS_AT_ONCE: usize = 16;
 const MAX_REJECTIONS: usize = 64;
 
 /// Owns the listening socket and the incoming connections. It passes their bytes to an
-/// [`Acceptor`], which authenticates the clients and decrypts their frames.
-pub(super) struct TlsInlet {
+/// [`TlsAcceptor`], which authenticates the clients and decrypts their frames.
+pub(super) struct TlsFrameReceiver {
     poll: Poll,
     events: Events,
     /// The output thread uses this waker to wake the input thread. This reference keeps the waker
@@ -66,11 +66,11 @@ pub(super) struct TlsInlet {
     /// The sockets of the incoming connections. Once `perform_actions` has run, this map contains
     /// exactly the connections that `acceptor` tracks.
     connections: BTreeMap<Token, AcceptedSocket>,
-    acceptor: Acceptor<Token>,
-    lookup: Lookup,
-    watcher: Arc<Watcher>,
+    acceptor: TlsAcceptor<Token>,
+    lookup: AddressLookup,
+    watcher: Arc<SocketWatcher>,
     buffer: Box<[u8]>,
-    rejections: VecDeque<Rejected>,
+    rejections: VecDeque<RejectedConnection>,
     last_address: Option<IpAddr>,
 }
 
@@ -81,13 +81,13 @@ struct AcceptedSocket {
     is_ending: bool,
 }
 
-impl TlsInlet {
+impl TlsFrameReceiver {
     pub(super) fn new(
         poll: Poll,
         listener: Listener,
-        acceptor: Acceptor<Token>,
-        lookup: Lookup,
-        watcher: Arc<Watcher>,
+        acceptor: TlsAcceptor<Token>,
+        lookup: AddressLookup,
+        watcher: Arc<SocketWatcher>,
     ) -> io::Result<Self> {
         register(&poll, listener.socket())?;
         let waker = Arc::new(mio::Waker::new(poll.registry(), WAKER)?);
@@ -153,8 +153,8 @@ impl TlsInlet {
         }
     }
 
-    fn add(&mut self, accepted: Accepted, now: Instant) -> io::Result<()> {
-        let Accepted { socket, address } = accepted;
+    fn add(&mut self, accepted: AcceptedConnection, now: Instant) -> io::Result<()> {
+        let AcceptedConnection { socket, address } = accepted;
         socket.set_nonblocking(true)?;
         register(&self.poll, &socket)?;
         let id = token(&socket);
@@ -167,10 +167,10 @@ impl TlsInlet {
     fn perform_actions(&mut self) {
         while let Some(action) = self.acceptor.poll_action() {
             match action {
-                Action::Send(id, bytes) => self.send(id, &bytes),
-                Action::Close(id) => self.forget(id),
-                Action::Report(rejected) => self.rejections.push_back(rejected),
-                Action::LookUp(urls) => self.lookup.start(urls),
+                AcceptorAction::Send(id, bytes) => self.send(id, &bytes),
+                AcceptorAction::Close(id) => self.forget(id),
+                AcceptorAction::Report(rejected) => self.rejections.push_back(rejected),
+                AcceptorAction::LookUp(urls) => self.lookup.start(urls),
             }
         }
     }
@@ -228,8 +228,8 @@ impl TlsInlet {
     }
 }
 
-impl Inlet for TlsInlet {
-    fn receive(&mut self) -> io::Result<Option<Received>> {
+impl FrameReceiver for TlsFrameReceiver {
+    fn receive(&mut self) -> io::Result<Option<ReceivedFrame>> {
         for _ in 0..READS_AT_ONCE {
             if let Some((received, address)) = self.acceptor.poll_frame() {
                 self.last_address = address;
@@ -245,7 +245,7 @@ impl Inlet for TlsInlet {
         self.last_address
     }
 
-    fn poll_rejection(&mut self) -> Option<Rejected> {
+    fn poll_rejection(&mut self) -> Option<RejectedConnection> {
         self.rejections.pop_front()
     }
 

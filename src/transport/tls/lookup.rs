@@ -14,17 +14,17 @@ use std::thread::{self, JoinHandle};
 use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::trace::log;
-use crate::transport::net::{Candidate, resolve};
+use crate::transport::net::{CandidateAddress, resolve};
 use crate::transport::tls::protocol::PeerAddresses;
 
 /// Updates the addresses of peers on a thread of its own, so that the input thread never waits for
 /// DNS.
-pub(super) struct Lookup {
+pub(super) struct AddressLookup {
     addresses: PeerAddresses,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Lookup {
+impl AddressLookup {
     pub(super) fn new(addresses: PeerAddresses) -> Self {
         Self { addresses, thread: None }
     }
@@ -54,7 +54,7 @@ impl Lookup {
 
 /// Returns the IP addresses of the candidates. IPv4-mapped addresses are converted to plain IPv4,
 /// as the listener does for incoming connections, so that the two can be compared.
-pub(super) fn ip_addresses(candidates: &[Candidate]) -> Vec<IpAddr> {
+pub(super) fn ip_addresses(candidates: &[CandidateAddress]) -> Vec<IpAddr> {
     let addresses = candidates.iter().filter_map(|candidate| candidate.address.as_socket());
     addresses.map(|address| address.ip().to_canonical()).collect()
 }

@@ -1,6 +1,6 @@
 //! Mutual TLS 1.3 between servers, without sockets, clock or threads.
 //!
-//! 1. A [`Client`] and an [`Acceptor`] complete a handshake with raw public keys (RFC 7250). Each
+//! 1. A [`TlsClient`] and an [`TlsAcceptor`] complete a handshake with raw public keys (RFC 7250). Each
 //!    side accepts only keys that the configuration lists.
 //! 2. The acceptor sends [`CONFIRMATION`]. TLS itself does not tell a client that its key was
 //!    accepted.
@@ -16,8 +16,8 @@ mod peer_addresses;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use acceptor::{Acceptor, Action};
-pub(crate) use client::Client;
+pub(crate) use acceptor::{AcceptorAction, TlsAcceptor};
+pub(crate) use client::TlsClient;
 pub(crate) use peer_addresses::PeerAddresses;
 
 use std::io::{self, BufRead};

@@ -16,8 +16,8 @@ use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::tests::fixtures::{OWN, PEER, header, single};
 use crate::time::Time;
-use crate::transport::net::{Candidate, Opener};
-use crate::transport::{ConnectionEvent, Inlet, Timeouts};
+use crate::transport::net::{CandidateAddress, ConnectionOpener};
+use crate::transport::{ConnectTimeouts, ConnectionEvent, FrameReceiver};
 
 /// The longest wait for an event.
 const BOUND: Duration = Duration::from_secs(60);
@@ -32,12 +32,12 @@ fn keyring() -> Arc<Keyring> {
     Arc::new(Keyring { secret, peers })
 }
 
-/// An outlet that is connected to an inlet. The test's thread does the work of the input and output
+/// A frame sender that is connected to a frame receiver. The test's thread does the work of the input and output
 /// threads of both servers. Only the connection attempt runs on a thread of its own.
 struct Pair {
-    sender: Binding,
-    outlet: Box<dyn Outlet>,
-    receiver: Binding,
+    sender: TransportBinding,
+    frame_sender: Box<dyn FrameSender>,
+    receiver: TransportBinding,
     _folder: TempDir,
 }
 
@@ -46,40 +46,41 @@ impl Pair {
         let folder = tempfile::tempdir().unwrap();
         let url = |pid| format!("ipc://{}/{pid}", folder.path().display());
         let keys = keyring();
-        let sender = listen(&Endpoint::parse(&url(OWN)), &keys, Limits::TEST).unwrap();
-        let mut receiver = listen(&Endpoint::parse(&url(PEER)), &keys, Limits::TEST).unwrap();
+        let sender = listen(&Endpoint::parse(&url(OWN)), &keys, LinkLimits::TEST).unwrap();
+        let mut receiver = listen(&Endpoint::parse(&url(PEER)), &keys, LinkLimits::TEST).unwrap();
 
-        let mut outlet = sender.dialer.outlet(PEER, &Endpoint::parse(&url(PEER)), Some(&keys));
-        outlet.connect(Timeouts::SHORTEST);
+        let mut frame_sender =
+            sender.dialer.frame_sender(PEER, &Endpoint::parse(&url(PEER)), Some(&keys));
+        frame_sender.connect(ConnectTimeouts::SHORTEST);
         while sender.notified.try_recv().is_err() {
-            receiver.inlet.wait(Some(Duration::from_millis(1))).unwrap();
+            receiver.frame_receiver.wait(Some(Duration::from_millis(1))).unwrap();
         }
-        assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));
-        Self { sender, outlet, receiver, _folder: folder }
+        assert_eq!(frame_sender.poll(Time::START), Some(ConnectionEvent::Made));
+        Self { sender, frame_sender, receiver, _folder: folder }
     }
 
     fn send(&mut self, frames: usize) {
         for _ in 0..frames {
             let frame = Frame { header: header(1), payload: single(&[7; BODY_BYTES]) };
-            self.outlet.send(frame).unwrap();
+            self.frame_sender.send(frame).unwrap();
         }
     }
 
-    /// Receives frames, and polls the outlet whenever the sender's output thread would be woken.
+    /// Receives frames, and polls the frame sender whenever the sender's output thread would be woken.
     /// Returns the number of frames once no further wake-up comes.
     fn receive_all(&mut self) -> usize {
         let mut frames = 0;
         loop {
-            self.receiver.inlet.rearm().unwrap();
-            while let Some(received) = self.receiver.inlet.receive().unwrap() {
+            self.receiver.frame_receiver.rearm().unwrap();
+            while let Some(received) = self.receiver.frame_receiver.receive().unwrap() {
                 assert!(received.frame.unwrap().payload.body == [7; BODY_BYTES][..]);
                 frames += 1;
             }
-            self.sender.inlet.rearm().unwrap();
+            self.sender.frame_receiver.rearm().unwrap();
             if self.sender.notified.try_recv().is_err() {
                 return frames;
             }
-            assert_eq!(self.outlet.poll(Time::START), None);
+            assert_eq!(self.frame_sender.poll(Time::START), None);
         }
     }
 }
@@ -88,7 +89,7 @@ impl Pair {
 fn space_in_a_full_socket_wakes_the_output_thread() {
     let mut pair = Pair::connect();
     pair.send(10);
-    assert_eq!(pair.outlet.poll_timeout(), None, "no timer retries");
+    assert_eq!(pair.frame_sender.poll_timeout(), None, "no timer retries");
     assert_eq!(pair.receive_all(), 10);
 }
 
@@ -96,7 +97,7 @@ fn space_in_a_full_socket_wakes_the_output_thread() {
 fn a_full_backlog_drops_whole_frames_and_keeps_the_connection() {
     let mut pair = Pair::connect();
     pair.send(100);
-    let fitting = Limits::TEST.max_held() / BODY_BYTES;
+    let fitting = LinkLimits::TEST.max_queued_bytes() / BODY_BYTES;
     let received = pair.receive_all();
     assert!((fitting..100).contains(&received), "{received}");
     pair.send(1);
@@ -105,42 +106,42 @@ fn a_full_backlog_drops_whole_frames_and_keeps_the_connection() {
 
 #[test]
 fn a_closed_connection_wakes_the_output_thread() {
-    let Pair { mut sender, mut outlet, receiver, _folder } = Pair::connect();
+    let Pair { mut sender, mut frame_sender, receiver, _folder } = Pair::connect();
     drop(receiver);
-    sender.inlet.wait(Some(BOUND)).unwrap();
+    sender.frame_receiver.wait(Some(BOUND)).unwrap();
     sender.notified.try_recv().unwrap();
-    assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Lost));
+    assert_eq!(frame_sender.poll(Time::START), Some(ConnectionEvent::Lost));
 }
 
 #[test]
 fn frames_are_received_although_their_connection_has_closed() {
-    let Pair { mut outlet, mut receiver, .. } = Pair::connect();
-    outlet.send(Frame { header: header(1), payload: single(b"goodbye") }).unwrap();
-    outlet.close(Duration::ZERO);
-    receiver.inlet.wait(Some(BOUND)).unwrap();
-    assert!(receiver.inlet.receive().unwrap().is_some());
+    let Pair { mut frame_sender, mut receiver, .. } = Pair::connect();
+    frame_sender.send(Frame { header: header(1), payload: single(b"goodbye") }).unwrap();
+    frame_sender.close(Duration::ZERO);
+    receiver.frame_receiver.wait(Some(BOUND)).unwrap();
+    assert!(receiver.frame_receiver.receive().unwrap().is_some());
 }
 
 /// A single socket event announces both the client's bytes and the end of its connection, so the
-/// inlet must read to the end without waiting for a second event.
+/// frame receiver must read to the end without waiting for a second event.
 #[test]
 fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("socket");
     let url = format!("ipc://{}", path.display());
-    let Binding { mut inlet, .. } =
-        listen(&Endpoint::parse(&url), &keyring(), Limits::TEST).unwrap();
+    let TransportBinding { mut frame_receiver, .. } =
+        listen(&Endpoint::parse(&url), &keyring(), LinkLimits::TEST).unwrap();
     let mut client = UnixStream::connect(path).unwrap();
     client.write_all(b"\x16\x03").unwrap();
     client.shutdown(Shutdown::Write).unwrap();
     client.set_nonblocking(true).unwrap();
     while client.read(&mut [0]).is_err() {
-        inlet.wait(Some(Duration::from_millis(1))).unwrap();
+        frame_receiver.wait(Some(Duration::from_millis(1))).unwrap();
     }
-    assert_eq!(inlet.poll_rejection(), None);
+    assert_eq!(frame_receiver.poll_rejection(), None);
 }
 
-/// The outlet never connects, as may be the case for a peer that has ended. So only the incoming
+/// The frame sender never connects, as may be the case for a peer that has ended. So only the incoming
 /// connection can cause the lookup.
 #[test]
 fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
@@ -148,16 +149,19 @@ fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let addresses = PeerAddresses::default();
     let poll = Poll::new().unwrap();
     let (notify, _notified) = bounded(1);
-    let watcher = Arc::new(Watcher::new(poll.registry().try_clone().unwrap(), notify.clone()));
+    let watcher =
+        Arc::new(SocketWatcher::new(poll.registry().try_clone().unwrap(), notify.clone()));
     let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
     let listener = Listener::bind(&any_port.into()).unwrap();
     let own_address = listener.socket().local_addr().unwrap().as_socket().unwrap();
-    let acceptor = Acceptor::new(Arc::clone(&keys), addresses.clone(), 0, 0, Instant::now());
-    let lookup = Lookup::new(addresses.clone());
-    let mut inlet = TlsInlet::new(poll, listener, acceptor, lookup, Arc::clone(&watcher)).unwrap();
-    let launcher = Launcher::new(notify).unwrap();
-    let dialer = TlsDialer { watcher, addresses: addresses.clone(), launcher, max_held: 0 };
-    let _outlet = dialer.outlet(PEER, &Endpoint::parse("tcp://localhost:1"), Some(&keys));
+    let acceptor = TlsAcceptor::new(Arc::clone(&keys), addresses.clone(), 0, 0, Instant::now());
+    let lookup = AddressLookup::new(addresses.clone());
+    let mut frame_receiver =
+        TlsFrameReceiver::new(poll, listener, acceptor, lookup, Arc::clone(&watcher)).unwrap();
+    let launcher = AttemptLauncher::new(notify).unwrap();
+    let dialer = TlsDialer { watcher, addresses: addresses.clone(), launcher, max_queued_bytes: 0 };
+    let _frame_sender =
+        dialer.frame_sender(PEER, &Endpoint::parse("tcp://localhost:1"), Some(&keys));
     let is_known = || addresses.contains(own_address.ip(), &keys);
     assert!(!is_known());
 
@@ -165,16 +169,16 @@ fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let began = Instant::now();
     while !is_known() {
         assert!(began.elapsed() < BOUND, "the url is not looked up");
-        inlet.wait(Some(Duration::from_millis(1))).unwrap();
+        frame_receiver.wait(Some(Duration::from_millis(1))).unwrap();
     }
 }
 
 fn opener(url: &str) -> TlsOpener {
     let registry = Poll::new().unwrap().registry().try_clone().unwrap();
     let (notify, _) = bounded(1);
-    let watcher = Arc::new(Watcher::new(registry, notify));
+    let watcher = Arc::new(SocketWatcher::new(registry, notify));
     let addresses = PeerAddresses::default();
-    TlsOpener { peer: PEER, url: Endpoint::parse(url), watcher, addresses, max_held: 0 }
+    TlsOpener { peer: PEER, url: Endpoint::parse(url), watcher, addresses, max_queued_bytes: 0 }
 }
 
 #[test]
@@ -208,10 +212,10 @@ fn an_address_that_leads_back_to_this_server_causes_a_rejection_only_if_it_is_th
         let url = format!("ipc://{}", path.display());
         let peers = [(PEER, vec![SecretKey::generate().unwrap().public_key()])].into();
         let keys = Arc::new(Keyring { secret: SecretKey::generate().unwrap(), peers });
-        let Binding { mut inlet, .. } =
-            listen(&Endpoint::parse(&url), &keys, Limits::TEST).unwrap();
+        let TransportBinding { mut frame_receiver, .. } =
+            listen(&Endpoint::parse(&url), &keys, LinkLimits::TEST).unwrap();
         let opener = opener(&url);
-        let candidate = Candidate {
+        let candidate = CandidateAddress {
             has_alternatives,
             ..opener.resolve(&Endpoint::parse(&url)).unwrap().remove(0)
         };
@@ -220,16 +224,16 @@ fn an_address_that_leads_back_to_this_server_causes_a_rejection_only_if_it_is_th
             let mut stream = UnixStream::connect(path).unwrap();
             let socket = OwnedFd::from(stream.try_clone().unwrap()).into();
             let error = opener.open(socket, &candidate, Some(&keys), BOUND).err().unwrap();
-            // Wait until the inlet has closed the connection. It may have done so already, in which
+            // Wait until the frame receiver has closed the connection. It may have done so already, in which
             // case these calls can fail.
             let _ = stream.shutdown(Shutdown::Write);
             let _ = stream.read_to_end(&mut Vec::new());
             error.cause
         });
         while !attempt.is_finished() {
-            inlet.wait(Some(Duration::from_millis(1))).unwrap();
+            frame_receiver.wait(Some(Duration::from_millis(1))).unwrap();
         }
         assert_eq!(attempt.join().unwrap(), ConnectionFailure::OtherServer);
-        assert_eq!(inlet.poll_rejection().is_none(), has_alternatives);
+        assert_eq!(frame_receiver.poll_rejection().is_none(), has_alternatives);
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn token(socket: &impl AsFd) -> Token {
 }
 
 /// Passes the events of outgoing sockets to the output thread.
-pub(super) struct Watcher {
+pub(super) struct SocketWatcher {
     registry: Registry,
     /// For each socket, whether an event is waiting for the output thread.
     flags: Mutex<BTreeMap<Token, Arc<AtomicBool>>>,
@@ -34,7 +34,7 @@ pub(super) struct Watcher {
     notify: Sender<()>,
 }
 
-impl Watcher {
+impl SocketWatcher {
     pub(super) fn new(registry: Registry, notify: Sender<()>) -> Self {
         Self { registry, flags: Mutex::default(), notify }
     }
@@ -51,17 +51,17 @@ impl Watcher {
 }
 
 /// A non-blocking outgoing socket that the input thread watches.
-pub(super) struct Watched {
+pub(super) struct WatchedSocket {
     socket: Socket,
-    watcher: Arc<Watcher>,
+    watcher: Arc<SocketWatcher>,
     has_event: Arc<AtomicBool>,
     interest: Interest,
 }
 
-impl Watched {
+impl WatchedSocket {
     /// Registers the socket with the input thread, which then reports when the socket becomes
     /// readable or is closed.
-    pub(super) fn new(socket: Socket, watcher: Arc<Watcher>) -> io::Result<Self> {
+    pub(super) fn new(socket: Socket, watcher: Arc<SocketWatcher>) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let token = token(&socket);
         let descriptor = socket.as_raw_fd();
@@ -105,7 +105,7 @@ impl Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for WatchedSocket {
     /// Stops the watcher from recording events for the socket. There is no need to deregister the
     /// socket from mio, because closing the socket does that.
     fn drop(&mut self) {

@@ -16,12 +16,12 @@ use mio::{Events, Interest, Poll, Token, Waker};
 const EVENTS_AT_ONCE: usize = 4;
 
 /// Waits until descriptors become readable. It is edge-triggered, like the descriptors of libzmq.
-pub(super) struct Poller {
+pub(super) struct DescriptorPoller {
     poll: Poll,
     events: Events,
 }
 
-impl Poller {
+impl DescriptorPoller {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self { poll: Poll::new()?, events: Events::with_capacity(EVENTS_AT_ONCE) })
     }

@@ -7,8 +7,8 @@ use crate::message::Envelope;
 pub(super) const TEXT: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ12345678";
 
 pub(super) fn frame(sequence: u64, offset: u32, payload: Payload) -> Frame {
-    let position = Position { offset, ..header(sequence).position };
-    Frame { header: Header { position, ..header(1) }, payload }
+    let position = StreamPosition { offset, ..header(sequence).position };
+    Frame { header: FrameHeader { position, ..header(1) }, payload }
 }
 
 /// A frame that carries these bytes of the payload with this sequence.
@@ -17,11 +17,11 @@ pub(super) fn fragment(sequence: u64, of: &Payload, bytes: std::ops::Range<usize
     frame(sequence, offset, of.slice(bytes.start, bytes.len()))
 }
 
-fn offset(incoming: &Incoming) -> u32 {
+fn offset(incoming: &IncomingLink) -> u32 {
     incoming.ack_to_send().streams[StreamId::MAILBOX].arrived.offset
 }
 
-pub(super) fn arrived(incoming: &mut Incoming) -> Option<&Payload> {
+pub(super) fn arrived(incoming: &mut IncomingLink) -> Option<&Payload> {
     incoming.next_arrival().map(|arrival| &arrival.payload)
 }
 
@@ -94,7 +94,7 @@ fn messages_above_the_limit_are_rejected() {
 }
 
 fn part_of_batch(whole_len: u32, body: Bytes) -> Payload {
-    Payload { whole_len, body, ..Payload::empty(Kind::Batch { envelopes: 9 }) }
+    Payload { whole_len, body, ..Payload::empty(PayloadKind::Batch { envelopes: 9 }) }
 }
 
 #[test]

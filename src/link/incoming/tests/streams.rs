@@ -8,7 +8,7 @@ const OTHER: StreamId = StreamId::QUESTIONS;
 
 /// The same frame in another stream.
 fn on(stream: StreamId, frame: Frame) -> Frame {
-    Frame { header: Header { stream, ..frame.header }, ..frame }
+    Frame { header: FrameHeader { stream, ..frame.header }, ..frame }
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn no_frames_make_a_stream_go_back() {
             let offset = if kind < 2 { 0 } else { offset.min(60) };
             let mut frame = frame(sequence, offset, payload);
             frame.header.stream = StreamId::from_wire(rng.u8(..3)).unwrap();
-            frame.header.base = Sequence::from_wire(rng.u64(1..4).min(sequence)).unwrap();
+            frame.header.base = SequenceNumber::from_wire(rng.u64(1..4).min(sequence)).unwrap();
             // A rejection is a valid outcome.
             let _ = incoming.handle_frame(frame, at(millis));
             if sequence % 2 == 0 {

@@ -1,10 +1,10 @@
 //! Tracks how far a stream must be acknowledged before a flush or an ending can stop waiting.
 
-use crate::link::frame::{LastSlots, Sequence};
+use crate::link::frame::{LastSlots, SequenceNumber};
 
 /// A class of envelopes for which a flush or an ending waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum EnvelopeClass {
     Ordinary,
     /// All envelopes sent without `or_return`: the ordinary ones, and those for one process of the
     /// peer, such as answers and replies.
@@ -14,13 +14,17 @@ pub(crate) enum Class {
 /// The position of an envelope in its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct EnvelopePosition {
-    pub(super) sequence: Sequence,
+    pub(super) sequence: SequenceNumber,
     pub(super) slot: u32,
 }
 
-impl Class {
+impl EnvelopeClass {
     /// Returns the last envelope of this class in the payload with this sequence.
-    pub(super) fn last_in(self, sequence: Sequence, slots: LastSlots) -> Option<EnvelopePosition> {
+    pub(super) fn last_in(
+        self,
+        sequence: SequenceNumber,
+        slots: LastSlots,
+    ) -> Option<EnvelopePosition> {
         let slot = match self {
             Self::Ordinary => slots.ordinary?,
             Self::WithoutOrReturn => slots.without_or_return?,
@@ -37,7 +41,7 @@ pub(super) struct LastEnvelopes {
 }
 
 impl LastEnvelopes {
-    pub(super) fn among(payloads: impl Iterator<Item = (Sequence, LastSlots)>) -> Self {
+    pub(super) fn among(payloads: impl Iterator<Item = (SequenceNumber, LastSlots)>) -> Self {
         let mut last = Self::default();
         for (sequence, slots) in payloads {
             last.note(sequence, slots);
@@ -46,21 +50,25 @@ impl LastEnvelopes {
     }
 
     /// Records the next payload of the stream.
-    pub(super) fn note(&mut self, sequence: Sequence, slots: LastSlots) {
-        if let Some(last) = Class::Ordinary.last_in(sequence, slots) {
+    pub(super) fn note(&mut self, sequence: SequenceNumber, slots: LastSlots) {
+        if let Some(last) = EnvelopeClass::Ordinary.last_in(sequence, slots) {
             self.ordinary = Some(last);
         }
-        if let Some(last) = Class::WithoutOrReturn.last_in(sequence, slots) {
+        if let Some(last) = EnvelopeClass::WithoutOrReturn.last_in(sequence, slots) {
             self.without_or_return = Some(last);
         }
     }
 
     /// Returns the sequence number of the payload that holds the newest envelope of `class`.
     /// Returns `None` if there is no such envelope at or after position `first`.
-    pub(super) fn newest_from(&self, class: Class, first: EnvelopePosition) -> Option<Sequence> {
+    pub(super) fn newest_from(
+        &self,
+        class: EnvelopeClass,
+        first: EnvelopePosition,
+    ) -> Option<SequenceNumber> {
         let newest = match class {
-            Class::Ordinary => self.ordinary?,
-            Class::WithoutOrReturn => self.without_or_return?,
+            EnvelopeClass::Ordinary => self.ordinary?,
+            EnvelopeClass::WithoutOrReturn => self.without_or_return?,
         };
         (newest >= first).then_some(newest.sequence)
     }

@@ -3,10 +3,10 @@
 use super::*;
 
 /// A link to a peer that is up, with frames of 100 bytes. Several of them can be in flight.
-pub(super) fn with_small_frames() -> Outgoing {
+pub(super) fn with_small_frames() -> OutgoingLink {
     let frames = FrameSizes { min: 100, max: 100 };
     let mut outgoing =
-        Outgoing::new(ends(), Limits { frames, ..*outgoing().transmitter.limits() }, at(0));
+        OutgoingLink::new(ends(), LinkLimits { frames, ..*outgoing().transmitter.limits() }, at(0));
     outgoing.handle_status(&partial_ack(1, 1, 0)).unwrap();
     outgoing
 }
@@ -24,16 +24,16 @@ pub(super) fn partial_ack(millis: u64, next: u64, offset: u32) -> PeerStatus {
 
 /// Sends every frame that is due. Returns the sequence, the offset and the length of each, without
 /// heartbeats.
-pub(super) fn sent_fragments(outgoing: &mut Outgoing, millis: u64) -> Vec<(u64, u32, usize)> {
+pub(super) fn sent_fragments(outgoing: &mut OutgoingLink, millis: u64) -> Vec<(u64, u32, usize)> {
     let describe = |frame: Frame| {
-        let Position { sequence, offset } = frame.header.position;
+        let StreamPosition { sequence, offset } = frame.header.position;
         (sequence.to_wire(), offset, frame.payload.len())
     };
     data_frames(outgoing, millis).map(describe).collect()
 }
 
 /// Returns a link whose congestion window is full, after 500 bytes of a payload of 650.
-fn partly_sent() -> Outgoing {
+fn partly_sent() -> OutgoingLink {
     let mut outgoing = with_small_frames();
     outgoing.push(single(650), MAILBOX, None, at(0));
     assert_eq!(

@@ -47,11 +47,11 @@ fn removed_peer_keeps_no_memory_for_the_payloads_that_waited() {
 #[test]
 fn peer_that_is_added_again_is_not_told_that_a_finished_server_is_back() {
     let mut outgoing = connected();
-    outgoing.say_goodbye(Phase::Finished);
+    outgoing.say_goodbye(ServerPhase::Finished);
     outgoing.retire(at(3));
     outgoing.revive(at(10));
     let header = outgoing.poll_transmit(at(11)).unwrap().header;
-    assert_eq!((header.phase, header.resumed), (Phase::Finished, false));
+    assert_eq!((header.phase, header.resumed), (ServerPhase::Finished, false));
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     // The heartbeat has made the peer skip the dropped payloads.
     outgoing.handle_status(&ack(10_003, 3)).unwrap();
     assert_eq!(sent(&mut outgoing, 10_004), [3]);
-    outgoing.say_goodbye(Phase::Finished);
+    outgoing.say_goodbye(ServerPhase::Finished);
     outgoing.handle_status(&ack(10_005, 4)).unwrap();
     let goodbye = outgoing.poll_transmit(at(10_005)).unwrap();
     assert!(!goodbye.header.resumed && goodbye.payload == Payload::GOODBYE);
@@ -86,7 +86,7 @@ fn traffic_in_another_stream_does_not_hide_that_a_peer_was_added_again() {
     let mut announced_at = Vec::new();
     for millis in (100..=2_100).step_by(100) {
         let mut status = ack(millis, 1);
-        status.received_ack.streams[OTHER] = Progress::up_to(outgoing.streams[OTHER].next());
+        status.received_ack.streams[OTHER] = StreamProgress::up_to(outgoing.streams[OTHER].next());
         outgoing.handle_status(&status).unwrap();
         outgoing.push(pair(), OTHER, None, at(millis));
         while let Some(Frame { header, .. }) = outgoing.poll_transmit(at(millis)) {
@@ -103,14 +103,14 @@ fn traffic_in_another_stream_does_not_hide_that_a_peer_was_added_again() {
 #[test]
 fn phase_does_not_go_back_when_a_peer_is_added_again() {
     let mut outgoing = connected();
-    outgoing.say_goodbye(Phase::Finished);
+    outgoing.say_goodbye(ServerPhase::Finished);
     outgoing.retire(at(1));
     outgoing.revive(at(2));
     outgoing.handle_status(&ack(3, 1)).unwrap();
     let frames = outgoing.retire(at(4));
     let [goodbye, _final_frame] = &frames[..] else { panic!("{frames:?}") };
     assert_eq!(goodbye.payload, Payload::GOODBYE);
-    assert_eq!(goodbye.header.phase, Phase::Finished);
+    assert_eq!(goodbye.header.phase, ServerPhase::Finished);
 }
 
 /// Both servers remove each other, add each other again, and only then receive the last frames.

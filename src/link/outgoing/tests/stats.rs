@@ -5,22 +5,22 @@ use super::fragments::single;
 use super::*;
 use crate::id::Incarnation;
 
-fn ack_requests(outgoing: &mut Outgoing, millis: u64) -> Vec<bool> {
+fn ack_requests(outgoing: &mut OutgoingLink, millis: u64) -> Vec<bool> {
     outgoing.push(pair(), MAILBOX, None, at(millis));
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(millis)));
     frames.map(|frame| frame.header.wants_ack).collect()
 }
 
-fn rtt(outgoing: &Outgoing) -> Option<Duration> {
+fn rtt(outgoing: &OutgoingLink) -> Option<Duration> {
     outgoing.stats(at(0)).rtt
 }
 
-fn oldest(outgoing: &Outgoing, millis: u64) -> Option<Duration> {
+fn oldest(outgoing: &OutgoingLink, millis: u64) -> Option<Duration> {
     outgoing.stats(at(millis)).oldest_unacknowledged
 }
 
 /// A link that just measured its round trip.
-fn with_rtt() -> Outgoing {
+fn with_rtt() -> OutgoingLink {
     let mut outgoing = outgoing();
     // The window is so large that filling it does not trigger a request for an acknowledgement.
     *outgoing.transmitter.congestion_mut() = CongestionWindow::new(FrameSizes::DEFAULT, 10_000);
@@ -88,7 +88,7 @@ fn oldest_envelope_is_taken_from_all_streams() {
     assert_eq!(oldest(&outgoing, 50), Some(ms(30)));
     let mut status = ack(60, 1);
     status.received_ack.streams[OTHER] =
-        Progress::up_to(Position::start_of(Sequence::FIRST.next()));
+        StreamProgress::up_to(StreamPosition::start_of(SequenceNumber::FIRST.next()));
     outgoing.handle_status(&status).unwrap();
     assert_eq!(oldest(&outgoing, 70), Some(ms(40)));
     outgoing.handle_status(&ack(80, 2)).unwrap();
@@ -98,28 +98,29 @@ fn oldest_envelope_is_taken_from_all_streams() {
 #[test]
 fn window_limit_depends_on_the_link_while_the_peer_is_up() {
     let mut outgoing = outgoing();
-    outgoing
-        .change_limits(|limits| *limits = Limits { window: 10_000, min_window: 700, ..*limits });
+    outgoing.change_limits(|limits| {
+        *limits = LinkLimits { window: 10_000, min_window: 700, ..*limits }
+    });
     *outgoing.transmitter.congestion_mut() =
         CongestionWindow::new(FrameSizes { min: 100, max: 1_000 }, 10_000);
-    let limit = |outgoing: &Outgoing, millis| outgoing.stats(at(millis)).window_limit;
+    let limit = |outgoing: &OutgoingLink, millis| outgoing.stats(at(millis)).window_limit;
     assert_eq!(limit(&outgoing, 0), 10_000);
     outgoing.handle_status(&ack(1, 1)).unwrap();
     assert_eq!(limit(&outgoing, 1), 700);
     outgoing.change_limits(|limits| limits.min_window = 0);
     assert_eq!(limit(&outgoing, 1), outgoing.transmitter.congestion().bytes() as u64);
     assert_eq!(limit(&outgoing, 5_001), 10_000, "the peer does not hear this server");
-    outgoing.handle_status(&PeerStatus { presence: Presence::Down, ..ack(9_000, 1) }).unwrap();
+    outgoing.handle_status(&PeerStatus { presence: PeerPresence::Down, ..ack(9_000, 1) }).unwrap();
     assert_eq!(limit(&outgoing, 9_000), 10_000);
 }
 
 #[test]
 fn incarnation_is_that_of_the_process_that_was_heard_last() {
     let mut outgoing = outgoing();
-    let incarnation = |outgoing: &Outgoing| outgoing.stats(at(9)).incarnation;
+    let incarnation = |outgoing: &OutgoingLink| outgoing.stats(at(9)).incarnation;
     assert_eq!(incarnation(&outgoing), None);
     outgoing.handle_status(&ack(1, 1)).unwrap();
     assert_eq!(incarnation(&outgoing), IncarnationNumber::from_wire(PEER).map(Incarnation::of));
-    outgoing.handle_status(&PeerStatus { presence: Presence::Down, ..ack(2, 1) }).unwrap();
+    outgoing.handle_status(&PeerStatus { presence: PeerPresence::Down, ..ack(2, 1) }).unwrap();
     assert_eq!(incarnation(&outgoing), IncarnationNumber::from_wire(PEER).map(Incarnation::of));
 }

@@ -4,15 +4,15 @@ use super::fragments::{partial_ack, sent_fragments, single, with_small_frames};
 use super::*;
 
 /// Sends every frame that is due. Returns the stream and the length of each, without heartbeats.
-pub(super) fn sent_on(outgoing: &mut Outgoing, millis: u64) -> Vec<(StreamId, usize)> {
+pub(super) fn sent_on(outgoing: &mut OutgoingLink, millis: u64) -> Vec<(StreamId, usize)> {
     data_frames(outgoing, millis).map(|frame| (frame.header.stream, frame.payload.len())).collect()
 }
 
 /// The peer acknowledges everything before these sequences.
 fn ack_of_streams(millis: u64, mailbox: u64, other: u64) -> PeerStatus {
     let mut status = ack(millis, mailbox);
-    let next = Position::start_of(Sequence::from_wire(other).unwrap());
-    status.received_ack.streams[OTHER] = Progress::up_to(next);
+    let next = StreamPosition::start_of(SequenceNumber::from_wire(other).unwrap());
+    status.received_ack.streams[OTHER] = StreamProgress::up_to(next);
     status
 }
 
@@ -30,8 +30,8 @@ fn streams_take_turns_frame_by_frame() {
 #[test]
 fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     let frames = FrameSizes { min: 500, max: 500 };
-    let limits = Limits { frames, window: 10_000, ..*outgoing().transmitter.limits() };
-    let mut outgoing = Outgoing::new(ends(), limits, at(0));
+    let limits = LinkLimits { frames, window: 10_000, ..*outgoing().transmitter.limits() };
+    let mut outgoing = OutgoingLink::new(ends(), limits, at(0));
     outgoing.handle_status(&partial_ack(1, 1, 0)).unwrap();
     outgoing.push(single(1_000), OTHER, None, at(0));
     for _ in 0..10 {
@@ -74,8 +74,8 @@ fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
 fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     let answers = StreamId::ANSWERS;
     let frames = FrameSizes { min: 100, max: 100_000 };
-    let limits = Limits { frames, window: 100_000, ..*outgoing().transmitter.limits() };
-    let mut outgoing = Outgoing::new(ends(), limits, at(0));
+    let limits = LinkLimits { frames, window: 100_000, ..*outgoing().transmitter.limits() };
+    let mut outgoing = OutgoingLink::new(ends(), limits, at(0));
     let mut status = ack(0, 1);
     outgoing.handle_status(&status).unwrap();
     for _ in 0..200 {
@@ -85,7 +85,8 @@ fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     for millis in 1..=4 {
         sent_on(&mut outgoing, millis);
         status.heard_at = at(millis);
-        status.received_ack.streams[answers] = Progress::up_to(outgoing.streams[answers].next());
+        status.received_ack.streams[answers] =
+            StreamProgress::up_to(outgoing.streams[answers].next());
         outgoing.handle_status(&status).unwrap();
     }
 
@@ -93,14 +94,14 @@ fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     let sent = data_frames(&mut outgoing, 11_000).map(|frame| frame.header.position);
     let sent: Vec<_> = sent.collect();
     status.heard_at = at(11_001);
-    status.received_ack.streams[answers] = Progress::up_to(sent[sent.len() / 2]);
+    status.received_ack.streams[answers] = StreamProgress::up_to(sent[sent.len() / 2]);
     outgoing.handle_status(&status).unwrap();
     let during_probe = outgoing.transmitter.congestion().bytes();
     assert!(outgoing.streams[answers].flight() > during_probe);
 
     outgoing.push(single(10), MAILBOX, None, at(11_001));
     assert_eq!(sent_on(&mut outgoing, 11_001), [(MAILBOX, 10)]);
-    status.received_ack.streams[MAILBOX] = Progress::up_to(outgoing.streams[MAILBOX].next());
+    status.received_ack.streams[MAILBOX] = StreamProgress::up_to(outgoing.streams[MAILBOX].next());
     outgoing.handle_status(&status).unwrap();
     assert_eq!(outgoing.transmitter.congestion().bytes(), during_probe);
 }
@@ -172,7 +173,7 @@ fn small_frames_and_answers_do_not_pass_on_the_turn_for_a_large_payload() {
     assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 90), (MAILBOX, 10)]);
 
     let mut status = ack(4, 2);
-    status.received_ack.streams[busy] = Progress::up_to(outgoing.streams[busy].next());
+    status.received_ack.streams[busy] = StreamProgress::up_to(outgoing.streams[busy].next());
     outgoing.handle_status(&status).unwrap();
     assert_eq!(sent_on(&mut outgoing, 4), [(waiting, 80)]);
 }
@@ -180,15 +181,16 @@ fn small_frames_and_answers_do_not_pass_on_the_turn_for_a_large_payload() {
 #[test]
 fn a_full_stream_leaves_room_in_another() {
     let mut outgoing = with_small_frames();
-    outgoing
-        .change_limits(|limits| *limits = Limits { window: 10_000, min_window: 700, ..*limits });
-    let verdicts = |outgoing: &Outgoing| [MAILBOX, OTHER].map(|it| verdict(outgoing, it, 2));
+    outgoing.change_limits(|limits| {
+        *limits = LinkLimits { window: 10_000, min_window: 700, ..*limits }
+    });
+    let verdicts = |outgoing: &OutgoingLink| [MAILBOX, OTHER].map(|it| verdict(outgoing, it, 2));
     outgoing.push(single(650), MAILBOX, None, at(0));
     outgoing.push(single(100), MAILBOX, None, at(0));
-    assert_eq!(verdicts(&outgoing), [Verdict::Wait, Verdict::Queue]);
+    assert_eq!(verdicts(&outgoing), [SendVerdict::Wait, SendVerdict::Queue]);
     assert_eq!(sent_fragments(&mut outgoing, 2).len(), 5);
     outgoing.handle_status(&partial_ack(3, 1, 400)).unwrap();
-    assert_eq!(verdicts(&outgoing), [Verdict::Queue, Verdict::Queue]);
+    assert_eq!(verdicts(&outgoing), [SendVerdict::Queue, SendVerdict::Queue]);
 }
 
 #[test]
@@ -196,7 +198,7 @@ fn the_goodbye_does_not_wait_for_questions() {
     let mut outgoing = connected();
     outgoing.push(single(10), StreamId::QUESTIONS, None, at(0));
     assert_eq!(sent_on(&mut outgoing, 2), [(StreamId::QUESTIONS, 10)]);
-    outgoing.say_goodbye(Phase::Stopping);
+    outgoing.say_goodbye(ServerPhase::Stopping);
     assert_eq!(outgoing.poll_transmit(at(3)).unwrap().payload, Payload::GOODBYE);
 }
 
@@ -204,13 +206,13 @@ fn the_goodbye_does_not_wait_for_questions() {
 fn the_goodbye_follows_all_other_streams() {
     let ack_with_answer = |millis, mailbox| {
         let mut status = ack(millis, mailbox);
-        let next = Position::start_of(Sequence::from_wire(2).unwrap());
-        status.received_ack.streams[StreamId::ANSWERS] = Progress::up_to(next);
+        let next = StreamPosition::start_of(SequenceNumber::from_wire(2).unwrap());
+        status.received_ack.streams[StreamId::ANSWERS] = StreamProgress::up_to(next);
         status
     };
     let mut outgoing = connected();
     outgoing.push(single(10), StreamId::ANSWERS, None, at(0));
-    outgoing.say_goodbye(Phase::Finished);
+    outgoing.say_goodbye(ServerPhase::Finished);
     assert_eq!(sent_on(&mut outgoing, 2), [(StreamId::ANSWERS, 10)]);
     assert!(!outgoing.lifecycle().is_settled());
     outgoing.handle_status(&ack_with_answer(3, 1)).unwrap();
@@ -225,11 +227,11 @@ fn the_goodbye_follows_all_other_streams() {
 fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_connection() {
     let outgoing = outgoing();
     let frames = FrameSizes { min: 100, max: 10_000 };
-    let limits = Limits { frames, window: 100_000, ..*outgoing.transmitter.limits() };
-    let mut outgoing = Outgoing::new(outgoing.ends(), limits, at(0));
+    let limits = LinkLimits { frames, window: 100_000, ..*outgoing.transmitter.limits() };
+    let mut outgoing = OutgoingLink::new(outgoing.ends(), limits, at(0));
     outgoing.handle_status(&ack(0, 1)).unwrap();
     // Sends as much as the window allows, and acknowledges it immediately.
-    let flight_at = |outgoing: &mut Outgoing, millis| {
+    let flight_at = |outgoing: &mut OutgoingLink, millis| {
         for _ in 0..1_200 {
             outgoing.push(single(100), MAILBOX, None, at(0));
         }
@@ -243,10 +245,10 @@ fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_conne
     for _ in 0..20 {
         let window = outgoing.transmitter.congestion_mut();
         let used = window.bytes();
-        let next = Sequence::from_wire(2).unwrap();
-        let start = FrameStart { stream: MAILBOX, position: Position::FIRST };
+        let next = SequenceNumber::from_wire(2).unwrap();
+        let start = FrameStart { stream: MAILBOX, position: StreamPosition::FIRST };
         window.on_send(start, false, used, at(0));
-        let streams = acked(Position::start_of(next));
+        let streams = acked(StreamPosition::start_of(next));
         window.on_ack(&Acknowledgement { streams, ..Acknowledgement::NONE }, used, at(1));
     }
     assert!(flight_at(&mut outgoing, 1) > 50_000);

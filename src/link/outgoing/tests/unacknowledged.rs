@@ -19,17 +19,17 @@ fn reply() -> Envelope {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Lacks {
+struct UnacknowledgedKinds {
     ordinary: bool,
     worth_any_wait: bool,
 }
 
-impl Lacks {
+impl UnacknowledgedKinds {
     const HEARTBEATS: Self = Self { ordinary: false, worth_any_wait: false };
     const REPLIES: Self = Self { ordinary: false, worth_any_wait: true };
     const ORDINARY: Self = Self { ordinary: true, worth_any_wait: true };
 
-    fn of(outgoing: &Outgoing) -> Self {
+    fn of(outgoing: &OutgoingLink) -> Self {
         Self {
             ordinary: outgoing.streams().has_unacknowledged_ordinary(),
             worth_any_wait: outgoing.streams().has_unacknowledged_worth_any_wait(),
@@ -37,7 +37,7 @@ impl Lacks {
     }
 
     /// Looks at each envelope that the link would report if it ended now.
-    fn by_scanning(mut outgoing: Outgoing) -> Self {
+    fn by_scanning(mut outgoing: OutgoingLink) -> Self {
         outgoing.cut_entered();
         let payloads: Vec<_> = outgoing.into_undelivered().map(|it| it.payload).collect();
         let deliveries = || payloads.iter().flat_map(slots).map(|slot| slot.delivery);
@@ -49,21 +49,24 @@ impl Lacks {
 }
 
 /// Sends the batches, and lets this many envelopes of the first one enter the peer's inbox.
-fn lacks_after(entered: u32, batches: &[Payload]) -> Lacks {
+fn lacks_after(entered: u32, batches: &[Payload]) -> UnacknowledgedKinds {
     let mut outgoing = connected();
     for batch in batches {
         outgoing.push(batch.clone(), MAILBOX, Some(process(PEER)), at(1));
     }
     sent(&mut outgoing, 1);
     outgoing.handle_status(&stopped(InboxState::Open, entered)).unwrap();
-    Lacks::of(&outgoing)
+    UnacknowledgedKinds::of(&outgoing)
 }
 
 #[test]
 fn the_slots_that_have_entered_the_inbox_are_skipped_only_in_the_oldest_batch() {
     let mixed = pack(&[ordinary(), heartbeat(), heartbeat()]);
-    assert_eq!(lacks_after(2, &[mixed.clone(), pack(&[heartbeat()])]), Lacks::HEARTBEATS);
-    assert_eq!(lacks_after(2, &[mixed.clone(), mixed]), Lacks::ORDINARY);
+    assert_eq!(
+        lacks_after(2, &[mixed.clone(), pack(&[heartbeat()])]),
+        UnacknowledgedKinds::HEARTBEATS
+    );
+    assert_eq!(lacks_after(2, &[mixed.clone(), mixed]), UnacknowledgedKinds::ORDINARY);
 }
 
 #[test]
@@ -91,9 +94,9 @@ fn a_restarted_peer_gets_no_reply_from_a_batch_that_has_partly_entered_its_old_i
 fn the_answers_do_not_need_the_bodies_of_the_batches() {
     let mixed = pack(&[ordinary(), reply(), heartbeat()]);
     let unreadable = [Payload { body: vec![0xff; mixed.len()].into(), ..mixed }];
-    assert_eq!(lacks_after(0, &unreadable), Lacks::ORDINARY);
-    assert_eq!(lacks_after(1, &unreadable), Lacks::REPLIES);
-    assert_eq!(lacks_after(2, &unreadable), Lacks::HEARTBEATS);
+    assert_eq!(lacks_after(0, &unreadable), UnacknowledgedKinds::ORDINARY);
+    assert_eq!(lacks_after(1, &unreadable), UnacknowledgedKinds::REPLIES);
+    assert_eq!(lacks_after(2, &unreadable), UnacknowledgedKinds::HEARTBEATS);
 }
 
 fn any_payload(rng: &mut Rng) -> Payload {
@@ -120,8 +123,8 @@ fn the_answers_stay_exact_while_batches_are_acknowledged_cut_and_split() {
             match rng.u8(..10) {
                 0..3 => outgoing.push(any_payload(rng), MAILBOX, status.incarnation, at(1)),
                 3..5 if queue.awaits_ack() => {
-                    let next = Position::start_of(queue.base().next());
-                    *progress = Progress::up_to(next);
+                    let next = StreamPosition::start_of(queue.base().next());
+                    *progress = StreamProgress::up_to(next);
                 }
                 5..8 => progress.entered = Some(rng.u32(..5)),
                 8 => status.received_ack.inbox = InboxState::Closed,
@@ -133,7 +136,10 @@ fn the_answers_stay_exact_while_batches_are_acknowledged_cut_and_split() {
             }
             outgoing.handle_status(&status).unwrap();
             sent(&mut outgoing, 1);
-            assert_eq!(Lacks::of(&outgoing), Lacks::by_scanning(outgoing.clone()));
+            assert_eq!(
+                UnacknowledgedKinds::of(&outgoing),
+                UnacknowledgedKinds::by_scanning(outgoing.clone())
+            );
         }
     });
 }

@@ -86,8 +86,8 @@ impl Process {
             Response::Decline => refusal::reply(question, message::declining(&msg)),
         };
         let kind = match response {
-            Response::Answer => outboxes::Response::Answer,
-            Response::Refuse | Response::Decline => outboxes::Response::Refusal,
+            Response::Answer => outboxes::ResponseKind::Answer,
+            Response::Refuse | Response::Decline => outboxes::ResponseKind::Refusal,
         };
         let mailbox = match self.app.free_outbox() {
             Some(outbox) if world.rng.u32(..4) == 0 && !self.app.asking.avoids_mailbox => {

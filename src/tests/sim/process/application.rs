@@ -16,7 +16,7 @@ use crate::message::Envelope;
 use crate::server::Mailbox;
 use crate::tests::sim::message::QuestionId;
 use crate::threads::ending::Ending;
-use crate::threads::request::Request;
+use crate::threads::request::OutputRequest;
 use crate::time::Time;
 
 /// The channels of an application, and its behaviour.
@@ -34,9 +34,9 @@ pub(crate) struct Application {
     /// The last process of each peer that an envelope came from.
     pub(super) incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
-    pub(super) stop: Option<Sender<Request>>,
+    pub(super) stop: Option<Sender<OutputRequest>>,
     /// A `Drainer`, which outlives the handle of the server.
-    pub(super) drainer: Option<Sender<Request>>,
+    pub(super) drainer: Option<Sender<OutputRequest>>,
     /// Disconnects when the call of `drain` returns.
     pub(super) drain_completion: Option<Receiver<()>>,
     pub(super) books: Books,
@@ -111,7 +111,7 @@ pub(super) struct ExtraOutbox {
 }
 
 impl Application {
-    pub(super) fn new(mailbox: Mailbox, stop: Sender<Request>, now: Time) -> Self {
+    pub(super) fn new(mailbox: Mailbox, stop: Sender<OutputRequest>, now: Time) -> Self {
         Self {
             outbox: Some(mailbox.outbox),
             inbox: Some(mailbox.inbox),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::state::Process;
 use crate::diagnosis::Diagnosis;
 use crate::id::Pid;
-use crate::link::frame::{Frame, Header};
+use crate::link::frame::{Frame, FrameHeader};
 use crate::stats::{ConnectionFailure, KeyMismatch};
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
@@ -16,7 +16,7 @@ use crate::tests::sim::network::Answer;
 use crate::tests::sim::plan::HEARTBEAT;
 use crate::time::Time;
 use crate::transport::ConnectionEvent;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 /// The longest time from the start of an attempt to connect until the process learns its result.
 const ATTEMPT: Duration = Duration::from_millis(1_010);
@@ -80,7 +80,7 @@ impl History {
 impl Process {
     /// Makes an attempt to connect to a peer.
     pub(super) fn connect(&mut self, peer: Pid, world: &mut Context<'_>) {
-        let route = Route { from: self.pid, to: peer };
+        let route = NetworkRoute { from: self.pid, to: peer };
         let fact = match (self.link(peer).url, world.network.answer(route, world.now)) {
             (Url::ClosedPort, _) | (Url::Right, Answer::Refusal) => Fact::Refused,
             (Url::OwnAddress, _) => Fact::Accepted,
@@ -111,7 +111,7 @@ impl Process {
     }
 
     /// Records that the input thread has read a frame that is not from the peer's current process.
-    pub(super) fn note_foreign_frame(&mut self, header: &Header, now: Time) {
+    pub(super) fn note_foreign_frame(&mut self, header: &FrameHeader, now: Time) {
         let (peer, fact) = if header.incarnation.to_wire() == self.id {
             (header.to, Fact::OwnAddress)
         } else if header.cluster != self.shared.options.cluster && header.from != self.pid {
@@ -133,7 +133,7 @@ impl Process {
     }
 
     /// Records that the input thread has read a frame of the peer's current process.
-    pub(super) fn note_contact(&mut self, header: &Header, now: Time) {
+    pub(super) fn note_contact(&mut self, header: &FrameHeader, now: Time) {
         let ack = header.acknowledgement;
         let is_for_this_process = ack.of.is_some_and(|process| process.to_wire() == self.id);
         let history = &mut self.link_mut(header.from).history;

@@ -5,7 +5,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded, unbounded};
 use crate::link::frame::InboxState;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::id::ProcessId;
-use crate::threads::feedback::Feedback;
+use crate::threads::feedback::PeerFeedback;
 
 /// The channel from the input thread to the output thread. The simulation forwards each message.
 ///
@@ -13,17 +13,17 @@ use crate::threads::feedback::Feedback;
 /// turn, and the application can react to it within that same turn. To imitate this, the simulation
 /// forwards only some messages before a turn, and the rest between its two halves.
 pub(super) struct FeedbackTap {
-    from_input: Receiver<Feedback>,
+    from_input: Receiver<PeerFeedback>,
     /// `None` after the input thread ends.
-    to_output: Option<Sender<Feedback>>,
+    to_output: Option<Sender<PeerFeedback>>,
     /// Shows how many forwarded messages the output thread has not taken yet.
-    forwarded: Receiver<Feedback>,
+    forwarded: Receiver<PeerFeedback>,
 }
 
 impl FeedbackTap {
     /// Returns the tap, with the sender for the input thread and the receiver for the output
     /// thread.
-    pub(super) fn new(capacity: usize) -> (Self, (Sender<Feedback>, Receiver<Feedback>)) {
+    pub(super) fn new(capacity: usize) -> (Self, (Sender<PeerFeedback>, Receiver<PeerFeedback>)) {
         let (input_end, from_input) = bounded(capacity);
         let (to_output, output_end) = unbounded();
         let tap = Self { from_input, to_output: Some(to_output), forwarded: output_end.clone() };
@@ -66,7 +66,7 @@ impl FeedbackTap {
                 return false;
             }
         };
-        let Feedback { peer, status } = feedback;
+        let PeerFeedback { peer, status } = feedback;
         let ack = status.received_ack;
         let is_for_this_process = ack.of.is_some_and(|process| process.to_wire() == own);
         let link = world.audit.link(own, peer);

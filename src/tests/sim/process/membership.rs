@@ -5,7 +5,7 @@ use crossbeam_channel::bounded;
 use super::state::{Change, PeerRoute, PendingChange, Process};
 use crate::id::Pid;
 use crate::tests::sim::context::Context;
-use crate::threads::change::Change as ThreadChange;
+use crate::threads::change::ConfigChange as ThreadChange;
 use crate::threads::{input, output};
 use crate::time::Time;
 
@@ -26,7 +26,7 @@ impl Process {
         let due =
             |link: &&PeerRoute| link.removed_until.is_some_and(|until| healed || now >= until);
         let Some(peer) = self.links.iter().find(due).map(|link| link.peer) else { return };
-        let drained = self.output.logic.as_ref().is_some_and(output::Output::is_drained);
+        let drained = self.output.logic.as_ref().is_some_and(output::OutputThread::is_drained);
         let runs = self.input.logic.is_some();
         if self.pending_change.is_none() && runs && drained {
             self.begin_change(peer, Change::Add, now);
@@ -51,10 +51,17 @@ impl Process {
                 let own_time = self.own_time(now);
                 // The threads still hold the link of this peer, and use it instead of a new one.
                 change.receivers.push(input::PeerReceiver::new(&self.shared, peer, own_time));
-                let outlet = self.link_mut(peer).open_outlet();
-                change.senders.push(output::PeerSender::new(&self.shared, peer, outlet, own_time));
+                let frame_sender = self.link_mut(peer).open_frame_sender();
+                change.senders.push(output::PeerSender::new(
+                    &self.shared,
+                    peer,
+                    frame_sender,
+                    own_time,
+                ));
             }
-            Change::Reroute(_) => change.rerouted.push((peer, self.link_mut(peer).open_outlet())),
+            Change::Reroute(_) => {
+                change.rerouted.push((peer, self.link_mut(peer).open_frame_sender()))
+            }
         }
         self.changes.send(change).unwrap();
         self.pending_change = Some(PendingChange { kind, peer, output_done: false, done: is_done });

@@ -10,12 +10,12 @@ use std::time::Duration;
 use super::ending::LAST_FRAMES;
 use super::state::Process;
 use crate::id::IncarnationNumber;
-use crate::link::{Availability, LingerStage, Outgoing};
+use crate::link::{LingerStage, OutgoingLink, PeerAvailability};
 use crate::tests::sim::audit::Awaited;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::plan::{HEARTBEAT, LINGER, TIME_TO_STOP};
 use crate::threads::ending::Ending;
-use crate::threads::output::{Acknowledged, Output};
+use crate::threads::output::{AcknowledgedEnvelope, OutputThread};
 use crate::time::Time;
 
 /// The longest time for which a running process needs to pass a status to its output thread.
@@ -87,7 +87,8 @@ impl Process {
             }
             waits.exiting = peer.process().filter(|_| may_take_long);
             let availability = peer.availability(own_time);
-            let receives = matches!(availability, Availability::Receiving | Availability::Awaited);
+            let receives =
+                matches!(availability, PeerAvailability::Receiving | PeerAvailability::Awaited);
             let is_present = receives && !link.is_peer_unreached_since_start();
             let has_inbox = peer.is_heard() && !peer.is_inbox_closed() && !peer.is_stopping();
             let lingers = !receives && blocked.iter().any(|it| it.link.ends().peer == pid);
@@ -101,11 +102,11 @@ impl Process {
     /// Records when each peer last acknowledged a message. Ignores a process that was replaced or
     /// has closed its inbox, because the link then also reports the part of a batch that was
     /// acknowledged long ago.
-    pub(super) fn note_acknowledged(&mut self, acknowledged: &[Acknowledged], now: Time) {
+    pub(super) fn note_acknowledged(&mut self, acknowledged: &[AcknowledgedEnvelope], now: Time) {
         let arrived_at = self.pauses.last_awake(now.saturating_sub(STATUS_DELAY));
-        for link in self.output.logic.iter().flat_map(Output::links) {
+        for link in self.output.logic.iter().flat_map(OutputThread::links) {
             let peer = link.peer();
-            let is_current = |it: &Acknowledged| it.by.is_some() && it.by == peer.process();
+            let is_current = |it: &AcknowledgedEnvelope| it.by.is_some() && it.by == peer.process();
             if acknowledged.iter().any(is_current) && !peer.is_inbox_closed() {
                 let waits = self.waits.entry(link.ends().peer).or_default();
                 waits.acknowledged_at = arrived_at.saturating_sub(STATUS_DELAY);
@@ -116,7 +117,7 @@ impl Process {
     /// Checks that a server that is exiting has broken no promise to wait for this peer.
     pub(super) fn check_promised_wait(
         &self,
-        link: &Outgoing,
+        link: &OutgoingLink,
         ending: Ending,
         world: &mut Context<'_>,
     ) {

@@ -12,10 +12,10 @@ use super::pauses::Pauses;
 use super::promises::PeerWaits;
 use crate::event::Event;
 use crate::id::Pid;
-use crate::link::Limits;
-use crate::link::frame::Header;
+use crate::link::LinkLimits;
+use crate::link::frame::FrameHeader;
 use crate::server::flusher::Flusher;
-use crate::server::outboxes::Outboxes;
+use crate::server::outboxes::OutboxOpener;
 use crate::stats::Stats;
 use crate::tests::fixtures::VirtualClock;
 use crate::tests::sim::context::Context;
@@ -23,41 +23,41 @@ use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::mistakes::{Mistake, Url};
 use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::peer_state::PeerStates;
-use crate::threads::change::Change as ThreadChange;
-use crate::threads::input::{self, Input};
-use crate::threads::output::{self, Output};
-use crate::threads::shared::Shared;
+use crate::threads::change::ConfigChange as ThreadChange;
+use crate::threads::input::{self, InputThread};
+use crate::threads::output::{self, OutputThread};
+use crate::threads::shared::SharedServerState;
 use crate::time::Time;
-use crate::transport::memory::network::{ConnectionId, Route};
-use crate::transport::memory::{Arrivals, Departures, MemoryOutlet, Owner};
-use crate::transport::{ConnectionEvent, Outlet};
+use crate::transport::memory::network::{ConnectionId, NetworkRoute};
+use crate::transport::memory::{ArrivalSender, ConnectionOwner, Departures, MemoryFrameSender};
+use crate::transport::{ConnectionEvent, FrameSender};
 
 /// A running process.
 pub(crate) struct Process {
     pub(crate) pid: Pid,
     pub(crate) id: ProcessId,
-    pub(crate) limits: Limits,
+    pub(crate) limits: LinkLimits,
     /// How much memory the inbox may keep alive.
     pub(super) max_inbox_bytes: usize,
     pub(crate) clock: VirtualClock,
     pub(crate) mistake: Option<Mistake>,
     /// Whether the server had an earlier process.
     pub(crate) has_predecessor: bool,
-    pub(super) output: Thread<Output, output::Wait>,
-    pub(super) input: Thread<Input, input::Wait>,
+    pub(super) output: Thread<OutputThread, output::OutputWait>,
+    pub(super) input: Thread<InputThread, input::InputWait>,
     pub(super) feedback: FeedbackTap,
     /// The process of each peer that the output thread sends to.
     pub(super) receivers: BTreeMap<Pid, ProcessId>,
     /// Whether the output thread took feedback in the middle of its last turn.
     pub(super) had_late_feedback: bool,
     pub(crate) app: Application,
-    pub(super) outboxes: Arc<Outboxes>,
+    pub(super) outboxes: Arc<OutboxOpener>,
     pub(super) flusher: Flusher,
     pub(super) events: Receiver<Event>,
     pub(crate) links: Vec<PeerRoute>,
-    pub(super) arrivals: Arrivals,
+    pub(super) arrivals: ArrivalSender,
     /// The headers of the frames that arrived but are not read yet.
-    pub(super) unread: VecDeque<Header>,
+    pub(super) unread: VecDeque<FrameHeader>,
     pub(crate) peer_states: PeerStates,
     pub(crate) paused_until: Time,
     /// When the process started, and with it its [own clock](Self::own_time).
@@ -71,7 +71,7 @@ pub(crate) struct Process {
     /// must, wait for that peer.
     pub(super) waits: BTreeMap<Pid, PeerWaits>,
     pub(super) ran_at: Time,
-    pub(super) shared: Shared,
+    pub(super) shared: SharedServerState,
     pub(super) changes: Sender<ThreadChange>,
     pub(super) pending_change: Option<PendingChange>,
 }
@@ -96,7 +96,7 @@ pub(crate) struct PeerRoute {
     pub(crate) peer: Pid,
     pub(super) departures: Departures,
     pub(crate) connection: ConnectionId,
-    pub(super) owner: Owner,
+    pub(super) owner: ConnectionOwner,
     pub(super) events: Receiver<ConnectionEvent>,
     pub(super) url: Url,
     pub(super) history: History,
@@ -112,12 +112,12 @@ pub(crate) struct PeerRoute {
 
 impl PeerRoute {
     pub(super) fn new(
-        route: Route,
+        route: NetworkRoute,
         notify: Sender<()>,
         network: &mut SimNetwork,
         now: Time,
     ) -> Self {
-        let (owner, events) = Owner::new(notify);
+        let (owner, events) = ConnectionOwner::new(notify);
         Self {
             peer: route.to,
             departures: never(),
@@ -133,11 +133,11 @@ impl PeerRoute {
         }
     }
 
-    /// Returns a new outlet for the server, which replaces the last one.
-    pub(super) fn open_outlet(&mut self) -> Box<dyn Outlet> {
-        let (outlet, departures) = MemoryOutlet::simulated(self.events.clone());
+    /// Returns a new frame sender for the server, which replaces the last one.
+    pub(super) fn open_frame_sender(&mut self) -> Box<dyn FrameSender> {
+        let (frame_sender, departures) = MemoryFrameSender::simulated(self.events.clone());
         self.departures = departures;
-        Box::new(outlet)
+        Box::new(frame_sender)
     }
 }
 
@@ -187,7 +187,7 @@ impl Process {
 
     /// Whether the input thread still delivers envelopes and answers.
     pub(crate) fn is_inbox_open(&self) -> bool {
-        self.input.logic.as_ref().is_some_and(Input::is_inbox_open)
+        self.input.logic.as_ref().is_some_and(InputThread::is_inbox_open)
     }
 
     pub(crate) fn stats(&self) -> Stats {
@@ -217,7 +217,7 @@ impl Process {
 
     /// Whether the output thread believes that the peer has removed this server.
     pub(crate) fn is_removed_by(&self, peer: Pid) -> bool {
-        let mut links = self.output.logic.iter().flat_map(Output::links);
+        let mut links = self.output.logic.iter().flat_map(OutputThread::links);
         links.any(|link| link.ends().peer == peer && link.is_removed_by_peer())
     }
 
@@ -227,10 +227,10 @@ impl Process {
     }
 
     /// The routes on which this process sends two frames for each heartbeat.
-    pub(crate) fn routes_with_double_heartbeats(&self) -> impl Iterator<Item = Route> {
-        let links = self.output.logic.iter().flat_map(Output::links);
+    pub(crate) fn routes_with_double_heartbeats(&self) -> impl Iterator<Item = NetworkRoute> {
+        let links = self.output.logic.iter().flat_map(OutputThread::links);
         let links = links.filter(|link| link.has_double_heartbeats());
-        links.map(|link| Route { from: self.pid, to: link.ends().peer })
+        links.map(|link| NetworkRoute { from: self.pid, to: link.ends().peer })
     }
 
     pub(super) fn draw_peer(&self, world: &mut Context<'_>) -> Pid {

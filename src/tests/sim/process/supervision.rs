@@ -11,14 +11,14 @@ use super::application::Deadline;
 use super::ending::LAST_FRAMES;
 use super::state::Process;
 use crate::id::Pid;
-use crate::link::{LingerStage, Outgoing};
-use crate::service::watchdog::{Cause, Work};
+use crate::link::{LingerStage, OutgoingLink};
+use crate::service::watchdog::{ApplicationState, GiveUpCause};
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::plan::{
     HEARTBEAT, NEVER, SLOW_PEER_TIMEOUT, TIME_TO_RETURN, TROUBLE_TIMEOUT,
 };
 use crate::tests::sim::supervisor::Supervisor;
-use crate::threads::output::Output;
+use crate::threads::output::OutputThread;
 use crate::time::Time;
 
 pub(super) struct Supervision {
@@ -92,8 +92,13 @@ impl Process {
         let longest = SLOW_PEER_TIMEOUT + TROUBLE_TIMEOUT + HEARTBEAT * 10;
         assert!(idle_for < longest, "bounded shutdown: {} waits for ever", self.id);
 
-        let work = Work { unhandled, is_handling: unhandled > 0, has_ended, ..Work::default() };
-        let Some((cause, timeout)) = supervision.supervisor.poll(work, now) else { return };
+        let application = ApplicationState {
+            unhandled,
+            is_handling: unhandled > 0,
+            has_ended,
+            ..ApplicationState::default()
+        };
+        let Some((cause, timeout)) = supervision.supervisor.poll(application, now) else { return };
         let waited = now - supervision.handled_at;
         let is_in_time = waited + HEARTBEAT / 4 >= promised_wait(cause);
         assert!(is_in_time, "{} gives up in {waited:?}: {cause}", self.id);
@@ -105,26 +110,29 @@ impl Process {
     }
 
     /// Returns whether the cause for which the stop gives up is true.
-    fn has_evidence(&self, cause: Cause, audit: &Audit, now: Time) -> bool {
-        let links = || self.output.logic.iter().flat_map(Output::links);
+    fn has_evidence(&self, cause: GiveUpCause, audit: &Audit, now: Time) -> bool {
+        let links = || self.output.logic.iter().flat_map(OutputThread::links);
         let lacks_message = |peer| {
             links().any(|link| link.ends().peer == peer && link.streams().has_unacknowledged())
         };
         match cause {
-            Cause::StoppingPeer(peer) => {
+            GiveUpCause::StoppingPeer(peer) => {
                 let process = &self.receivers[&peer];
                 let endings = &audit.endings;
                 let stops =
                     endings.draining.contains(process) || endings.stopping.contains(process);
                 stops && lacks_message(peer)
             }
-            Cause::AwayPeer(peer) => !self.is_steadily_up(peer, now) && lacks_message(peer),
-            Cause::Goodbyes => {
-                let matters = |link: &Outgoing| link.streams().has_unacknowledged_worth_any_wait();
+            GiveUpCause::AwayPeer(peer) => !self.is_steadily_up(peer, now) && lacks_message(peer),
+            GiveUpCause::Goodbyes => {
+                let matters =
+                    |link: &OutgoingLink| link.streams().has_unacknowledged_worth_any_wait();
                 self.app.ended.is_some() && !links().any(matters)
             }
             // These applications never fail, and their stops have no fixed timeout.
-            Cause::FixedTimeout | Cause::CodeAfterFailure(_) | Cause::PeerAfterFailure(_) => false,
+            GiveUpCause::FixedTimeout
+            | GiveUpCause::CodeAfterFailure(_)
+            | GiveUpCause::PeerAfterFailure(_) => false,
         }
     }
 
@@ -136,9 +144,9 @@ impl Process {
     }
 }
 
-fn promised_wait(cause: Cause) -> Duration {
+fn promised_wait(cause: GiveUpCause) -> Duration {
     match cause {
-        Cause::StoppingPeer(_) => SLOW_PEER_TIMEOUT,
+        GiveUpCause::StoppingPeer(_) => SLOW_PEER_TIMEOUT,
         _ => TROUBLE_TIMEOUT,
     }
 }

@@ -9,7 +9,7 @@ use crate::tests::sim::faults::Fault;
 use crate::tests::sim::plan::{HEARTBEAT, LINGER, NEVER, pick, up_to};
 use crate::tests::sim::runner::trace;
 use crate::time::Time;
-use crate::transport::memory::network::Route;
+use crate::transport::memory::network::NetworkRoute;
 
 /// The remaining steps of the multi-step faults that have begun.
 #[derive(Default)]
@@ -56,7 +56,7 @@ impl World {
         if self.rng.bool() {
             self.inject_process_fault(Fault::StopReading, peer, pid, held_until);
         } else {
-            self.network.cut(Route { from: pid, to: peer }, held_until);
+            self.network.cut(NetworkRoute { from: pid, to: peer }, held_until);
         }
         self.inject_process_fault(Fault::Flood, pid, peer, until);
         let endings =
@@ -72,7 +72,7 @@ impl World {
     /// `peer`, so that each exit waits for that peer.
     pub(super) fn begin_crash_loop(&mut self, pid: Pid, peer: Pid, until: Time) {
         let until = until + self.plan.longest_fault * 3;
-        self.network.cut(Route { from: pid, to: peer }, until);
+        self.network.cut(NetworkRoute { from: pid, to: peer }, until);
         self.sequels.crash_loops.insert(pid, CrashLoop { peer, until });
         self.continue_crash_loop(pid);
     }

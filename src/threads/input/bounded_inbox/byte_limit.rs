@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use super::channel::Channel;
-use super::drop_checks::DropChecks;
+use super::channel::InboxChannel;
+use super::drop_checks::DropCheckSchedule;
 use crate::time::Time;
 
 /// Limits how many bytes the inbox holds. As long as the inbox is below the limit, it accepts a
@@ -13,20 +13,20 @@ pub(super) struct ByteLimit {
     /// The received batches and single envelopes that count against `limit`. A batch stops counting
     /// when the application reads its last envelope. The entries are sorted in the order in which
     /// they will stop counting.
-    buffers: VecDeque<Buffer>,
+    buffers: VecDeque<BufferUsage>,
     /// How many bytes the envelopes in the inbox keep in memory. An envelope that arrived in a
     /// batch keeps the whole batch in memory.
     pub(super) bytes: usize,
     limit: usize,
     /// The schedule of the checks for a dropped inbox, or `None` while the application keeps up
     /// with its inbox.
-    drop_checks: Option<DropChecks>,
+    drop_checks: Option<DropCheckSchedule>,
 }
 
 /// The memory of one received payload, which is a batch of messages or a single one. The messages
 /// are slices of that memory, so even the smallest one keeps all of it alive.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Buffer {
+pub(crate) struct BufferUsage {
     bytes: usize,
     /// The position of this buffer's last envelope among all envelopes that ever entered the inbox.
     /// For example, 100 means that the buffer stops counting against the byte limit after the
@@ -35,7 +35,7 @@ pub(crate) struct Buffer {
     released_after: u64,
 }
 
-impl Buffer {
+impl BufferUsage {
     /// Creates the record for a payload of `bytes`, none of whose envelopes is in the inbox yet.
     pub(crate) fn new(bytes: usize) -> Self {
         Self { bytes, released_after: 0 }
@@ -50,13 +50,18 @@ impl ByteLimit {
     /// Returns whether envelopes of `buffer` may enter the inbox.
     ///
     /// The limit has two exceptions. If part of a batch is in the inbox, the rest may follow,
-    /// because the whole batch is already counted. An occasional [drop check](DropChecks) also
+    /// because the whole batch is already counted. An occasional [drop check](DropCheckSchedule) also
     /// tests whether the application has dropped the inbox.
-    pub(super) fn admits(&mut self, buffer: Buffer, channel: &Channel, now: Time) -> bool {
+    pub(super) fn admits(
+        &mut self,
+        buffer: BufferUsage,
+        channel: &InboxChannel,
+        now: Time,
+    ) -> bool {
         if !self.is_reached(channel) || self.position(buffer).is_some() {
             return true;
         }
-        let is_check_due = self.drop_checks.get_or_insert(DropChecks::FIRST).poll(now);
+        let is_check_due = self.drop_checks.get_or_insert(DropCheckSchedule::FIRST).poll(now);
         is_check_due && self.may_check_for_drop(channel)
     }
 
@@ -69,7 +74,7 @@ impl ByteLimit {
 
     /// Returns whether the unread envelopes have reached the limit. An empty inbox never has, even
     /// if the limit is 0.
-    pub(super) fn is_reached(&mut self, channel: &Channel) -> bool {
+    pub(super) fn is_reached(&mut self, channel: &InboxChannel) -> bool {
         if self.bytes >= self.limit {
             self.release(channel.taken());
         }
@@ -86,7 +91,7 @@ impl ByteLimit {
     ///
     /// The channel also limits the number of envelopes. At that limit a send fails and takes no
     /// memory, so the checks may continue.
-    pub(super) fn may_check_for_drop(&self, channel: &Channel) -> bool {
+    pub(super) fn may_check_for_drop(&self, channel: &InboxChannel) -> bool {
         let has_space = self.bytes < self.limit.saturating_mul(2) || self.buffers.len() == 1;
         has_space || !channel.has_capacity()
     }
@@ -95,7 +100,7 @@ impl ByteLimit {
     ///
     /// If only some of the buffer's envelopes fit into the inbox, the caller calls this method
     /// again once more of them have entered. The buffer still counts only once.
-    pub(super) fn charge(&mut self, buffer: &mut Buffer, entered: u64) {
+    pub(super) fn charge(&mut self, buffer: &mut BufferUsage, entered: u64) {
         match self.position(*buffer) {
             Some(index) => {
                 self.buffers.remove(index);
@@ -111,13 +116,13 @@ impl ByteLimit {
     pub(super) fn release(&mut self, taken: u64) {
         while let Some(buffer) = self.buffers.pop_front_if(|buffer| buffer.released_after <= taken)
         {
-            self.drop_checks = self.drop_checks.and_then(DropChecks::after_read);
+            self.drop_checks = self.drop_checks.and_then(DropCheckSchedule::after_read);
             self.bytes -= buffer.bytes;
         }
     }
 
-    fn position(&self, buffer: Buffer) -> Option<usize> {
-        let key = |counted: &Buffer| counted.released_after;
+    fn position(&self, buffer: BufferUsage) -> Option<usize> {
+        let key = |counted: &BufferUsage| counted.released_after;
         self.buffers.binary_search_by_key(&buffer.released_after, key).ok()
     }
 }

@@ -9,13 +9,13 @@ use crate::message::Envelope;
 use crate::threads::back_off::back_off;
 
 /// The result of sending one envelope.
-pub(super) type Sent = Result<(), TrySendError<Envelope>>;
+pub(super) type SendResult = Result<(), TrySendError<Envelope>>;
 
 /// The sending end of the inbox's channel, which also tracks how many envelopes the application has
 /// read. The channel does not signal a read, so this type counts the envelopes that have entered,
 /// and subtracts those that the channel still holds.
 #[derive(Debug)]
-pub(crate) struct Channel {
+pub(crate) struct InboxChannel {
     sender: Sender<Envelope>,
     entered: u64,
     /// The positions, as counted by `entered`, of the envelopes that are not ordinary messages,
@@ -24,20 +24,20 @@ pub(crate) struct Channel {
     is_draining: bool,
 }
 
-impl Channel {
+impl InboxChannel {
     pub(super) fn new(sender: Sender<Envelope>) -> Self {
         Self { sender, entered: 0, expendable: VecDeque::new(), is_draining: false }
     }
 
     #[inline]
-    pub(super) fn send(&mut self, envelope: Envelope) -> Sent {
+    pub(super) fn send(&mut self, envelope: Envelope) -> SendResult {
         let sent = self.sender.try_send(envelope);
         self.entered += u64::from(sent.is_ok());
         sent
     }
 
     /// Works like [`send`](Self::send), but waits up to `timeout` for space.
-    pub(super) fn send_within(&mut self, envelope: Envelope, timeout: Duration) -> Sent {
+    pub(super) fn send_within(&mut self, envelope: Envelope, timeout: Duration) -> SendResult {
         if timeout.is_zero() {
             return self.send(envelope);
         }

@@ -17,7 +17,7 @@ const MIN_PATIENCE: Duration = Duration::from_secs(1);
 /// read, the checks on a slow reader would use up that memory, and no check would be left to detect
 /// a real drop. The schedule therefore adapts to the reader's pace.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DropChecks {
+pub(super) struct DropCheckSchedule {
     /// When the byte limit first blocked a payload after the application's last read, or `None` if
     /// it has blocked none since that read.
     paused_at: Option<Time>,
@@ -27,7 +27,7 @@ pub(super) struct DropChecks {
     patience: Duration,
 }
 
-impl DropChecks {
+impl DropCheckSchedule {
     pub(super) const FIRST: Self =
         Self { paused_at: None, pause: Duration::ZERO, patience: MIN_PATIENCE };
 

@@ -2,22 +2,25 @@
 
 use std::sync::Arc;
 
-use crate::message::{Delivery, Envelope, Role};
-use crate::threads::answering::Answering;
-use crate::threads::questions::{End, Questions};
-use crate::threads::shared::Shared;
+use crate::message::{DeliveryOptions, Envelope, EnvelopeRole};
+use crate::threads::answering::AskerTracker;
+use crate::threads::questions::{CallsEndCause, SharedCallTable};
+use crate::threads::shared::SharedServerState;
 use crate::time::Time;
 
 /// Routes the received envelopes that are not ordinary messages, such as questions and answers.
 #[derive(Debug)]
-pub(crate) struct Router {
-    questions: Arc<Questions>,
-    answering: Arc<Answering>,
+pub(crate) struct InboxRouter {
+    call_table: Arc<SharedCallTable>,
+    asker_tracker: Arc<AskerTracker>,
 }
 
-impl Router {
-    pub(super) fn new(shared: &Shared) -> Self {
-        Self { questions: Arc::clone(&shared.questions), answering: Arc::clone(&shared.answering) }
+impl InboxRouter {
+    pub(super) fn new(shared: &SharedServerState) -> Self {
+        Self {
+            call_table: Arc::clone(&shared.call_table),
+            asker_tracker: Arc::clone(&shared.asker_tracker),
+        }
     }
 
     /// Returns the envelope as the application should get it, if it belongs in the inbox. An
@@ -26,15 +29,15 @@ impl Router {
     #[inline]
     pub(super) fn route(&self, mut envelope: Envelope, peer_time: Time) -> Option<Envelope> {
         if envelope.role.answers() {
-            self.questions.lock().answer(envelope);
+            self.call_table.lock().answer(envelope);
             return None;
         }
         // The sender's options must not apply if the application forwards the envelope.
-        envelope.delivery = Delivery::NONE;
+        envelope.delivery = DeliveryOptions::NONE;
         if envelope.is_question() {
-            return self.answering.admit(&mut envelope, peer_time).then_some(envelope);
+            return self.asker_tracker.admit(&mut envelope, peer_time).then_some(envelope);
         }
-        envelope.role = Role::EXPENDABLE;
+        envelope.role = EnvelopeRole::EXPENDABLE;
         Some(envelope)
     }
 
@@ -45,7 +48,7 @@ impl Router {
         &self,
         envelopes: impl Iterator<Item = Envelope>,
     ) -> Option<Envelope> {
-        let mut calls = self.questions.lock();
+        let mut calls = self.call_table.lock();
         for envelope in envelopes {
             if !envelope.role.answers() {
                 return Some(envelope);
@@ -56,11 +59,11 @@ impl Router {
     }
 }
 
-impl Drop for Router {
-    /// Ends all open calls with `End::Failed`, because no answer can reach them any more. This
+impl Drop for InboxRouter {
+    /// Ends all open calls with `CallsEndCause::Failed`, because no answer can reach them any more. This
     /// matters only if a thread of the server has failed. Otherwise the calls have already ended,
     /// with a more precise reason.
     fn drop(&mut self) {
-        self.questions.lock().end(End::Failed);
+        self.call_table.lock().end(CallsEndCause::Failed);
     }
 }

@@ -14,11 +14,11 @@ fn inbox(capacity: usize, limit: usize) -> (BoundedInbox, Receiver<Envelope>) {
 }
 
 /// Puts a payload of `count` envelopes, of 100 bytes each, into the inbox.
-fn put(inbox: &mut BoundedInbox, count: usize, now: Time) -> Put {
+fn put(inbox: &mut BoundedInbox, count: usize, now: Time) -> PutOutcome {
     inbox.put_all(
         None,
         &mut envelopes(count),
-        &mut Buffer::new(100 * count),
+        &mut BufferUsage::new(100 * count),
         now,
         Duration::ZERO,
         now,
@@ -53,11 +53,11 @@ fn the_inbox_is_over_its_limit_until_enough_bytes_are_taken() {
 #[test]
 fn buffers_that_take_turns_count_once_until_their_last_envelope_is_taken() {
     let (mut inbox, receiver) = inbox(100, 1_500);
-    let mut buffers = [Buffer::new(1_000), Buffer::new(700)];
+    let mut buffers = [BufferUsage::new(1_000), BufferUsage::new(700)];
     for _ in 0..10 {
         for buffer in &mut buffers {
             let put = inbox.put_all(None, &mut envelopes(1), buffer, at(0), Duration::ZERO, at(0));
-            assert_matches!(put, Put::All);
+            assert_matches!(put, PutOutcome::All);
         }
     }
     assert_eq!(inbox.limit.bytes, 1_700);
@@ -75,7 +75,7 @@ fn an_unread_inbox_is_checked_at_growing_intervals_up_to_twice_its_limit() {
     let checks = |inbox: &mut BoundedInbox, seconds: Range<u64>| {
         let mut checks = Vec::new();
         for second in seconds {
-            if let Put::All = put(inbox, 1, Time::after_start(Duration::from_secs(second))) {
+            if let PutOutcome::All = put(inbox, 1, Time::after_start(Duration::from_secs(second))) {
                 checks.push(second);
             }
         }
@@ -95,11 +95,11 @@ fn an_unread_inbox_is_checked_at_growing_intervals_up_to_twice_its_limit() {
 fn offer(inbox: &mut BoundedInbox, bytes: usize, millis: Range<u64>) -> bool {
     for now in millis.step_by(100).map(at) {
         loop {
-            let buffer = &mut Buffer::new(bytes);
+            let buffer = &mut BufferUsage::new(bytes);
             match inbox.put_all(None, &mut envelopes(1), buffer, now, Duration::ZERO, now) {
-                Put::All => {}
-                Put::Full(_) => break,
-                Put::Closed => return false,
+                PutOutcome::All => {}
+                PutOutcome::Full(_) => break,
+                PutOutcome::Closed => return false,
             }
         }
     }
@@ -144,7 +144,7 @@ fn heartbeats_that_had_to_wait_are_no_loss_and_are_forgotten_once_read() {
         inbox.put_all(
             None,
             &mut [envelope].into_iter(),
-            &mut Buffer::new(5),
+            &mut BufferUsage::new(5),
             at(0),
             Duration::ZERO,
             at(0),
@@ -154,7 +154,7 @@ fn heartbeats_that_had_to_wait_are_no_loss_and_are_forgotten_once_read() {
     put(&mut inbox, 1, at(0));
     for _ in 0..3 {
         let heartbeat = Envelope::broadcast("alive").or_return();
-        let Put::Full(held) = put_one(&mut inbox, heartbeat) else { panic!("it has space") };
+        let PutOutcome::Full(held) = put_one(&mut inbox, heartbeat) else { panic!("it has space") };
         receiver.try_recv().unwrap();
         put_one(&mut inbox, held);
         assert_eq!(inbox.channel.unread_ordinary(), 0);
@@ -169,7 +169,7 @@ fn a_heartbeat_that_was_read_does_not_hide_an_unread_ordinary_message() {
     inbox.put_all(
         None,
         &mut envelopes.into_iter(),
-        &mut Buffer::new(10),
+        &mut BufferUsage::new(10),
         at(0),
         Duration::ZERO,
         at(0),
@@ -181,8 +181,8 @@ fn a_heartbeat_that_was_read_does_not_hide_an_unread_ordinary_message() {
 #[test]
 fn a_limit_of_zero_allows_one_payload_at_a_time() {
     let (mut inbox, _receiver) = inbox(100, 0);
-    assert_matches!(put(&mut inbox, 2, at(0)), Put::All);
-    assert_matches!(put(&mut inbox, 1, at(0)), Put::Full(_));
+    assert_matches!(put(&mut inbox, 2, at(0)), PutOutcome::All);
+    assert_matches!(put(&mut inbox, 1, at(0)), PutOutcome::Full(_));
 }
 
 #[test]
@@ -199,5 +199,5 @@ fn a_wait_for_capacity_ends_when_the_application_reads_or_drops_the_inbox() {
     put(&mut inbox, 1, at(0));
     drop(receiver);
     inbox.channel.wait_for_capacity(LONG);
-    assert_matches!(put(&mut inbox, 1, at(0)), Put::Closed);
+    assert_matches!(put(&mut inbox, 1, at(0)), PutOutcome::Closed);
 }

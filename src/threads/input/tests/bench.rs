@@ -5,17 +5,17 @@ use std::collections::VecDeque;
 use crossbeam_channel::{bounded, unbounded};
 
 use super::*;
-use crate::link::Limits;
+use crate::link::LinkLimits;
 use crate::server::assembly::ServerParts;
 use crate::tests::fixtures::{assemble, options, pack};
 
 pub(super) const HEARTBEAT: Duration = ms(1_000);
 
-/// An inlet that returns prepared frames and rejections, and records its calls.
-pub(super) struct Script {
-    frames: Receiver<Received>,
-    rejections: VecDeque<Rejected>,
-    calls: Sender<Call>,
+/// A frame receiver that returns prepared frames and rejections, and records its calls.
+pub(super) struct ScriptedReceiver {
+    frames: Receiver<ReceivedFrame>,
+    rejections: VecDeque<RejectedConnection>,
+    calls: Sender<ReceiverCall>,
     interruptions: Receiver<Interruption>,
 }
 
@@ -23,40 +23,40 @@ pub(super) struct Script {
 type Interruption = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Call {
+pub(super) enum ReceiverCall {
     Wait(Option<Duration>),
     Rearm,
 }
 
-impl Inlet for Script {
-    fn receive(&mut self) -> io::Result<Option<Received>> {
+impl FrameReceiver for ScriptedReceiver {
+    fn receive(&mut self) -> io::Result<Option<ReceivedFrame>> {
         for interrupt in self.interruptions.try_iter() {
             interrupt();
         }
         Ok(self.frames.try_recv().ok())
     }
 
-    fn poll_rejection(&mut self) -> Option<Rejected> {
+    fn poll_rejection(&mut self) -> Option<RejectedConnection> {
         self.rejections.pop_front()
     }
 
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        self.calls.send(Call::Wait(timeout)).map_err(io::Error::other)
+        self.calls.send(ReceiverCall::Wait(timeout)).map_err(io::Error::other)
     }
 
     fn rearm(&mut self) -> io::Result<()> {
-        self.calls.send(Call::Rearm).map_err(io::Error::other)
+        self.calls.send(ReceiverCall::Rearm).map_err(io::Error::other)
     }
 }
 
 /// The input thread of a server, and the other ends of its channels.
 pub(super) struct Bench {
-    pub(super) input: Input,
-    pub(super) frames: Sender<Received>,
-    pub(super) calls: Receiver<Call>,
+    pub(super) input: InputThread,
+    pub(super) frames: Sender<ReceivedFrame>,
+    pub(super) calls: Receiver<ReceiverCall>,
     pub(super) inbox: Receiver<Envelope>,
-    pub(super) feedback: Receiver<Feedback>,
-    pub(super) control: Sender<Control>,
+    pub(super) feedback: Receiver<PeerFeedback>,
+    pub(super) input_commands: Sender<InputCommand>,
     pub(super) events: Receiver<Event>,
     pub(super) interrupt: Sender<Interruption>,
 }
@@ -91,7 +91,7 @@ impl Default for Bounds {
 impl Bench {
     pub(super) fn new(bounds: &Bounds) -> Self {
         let Bounds { inbox, window, idle_timeout, heartbeat, .. } = *bounds;
-        let limits = Limits { window, heartbeat, ..Limits::TEST };
+        let limits = LinkLimits { window, heartbeat, ..LinkLimits::TEST };
         let peers = bounds.peers.to_vec();
         let options =
             ServerOptions { peers, limits, inbox_capacity: inbox, idle_timeout, ..options() };
@@ -102,32 +102,42 @@ impl Bench {
         let (frames, arrivals) = unbounded();
         let (calls_end, calls) = unbounded();
         let (interrupt, interruptions) = unbounded();
-        let (control, control_end) = bounded(4);
-        let refused = Rejected { reason: Rejection::UnlistedKey, address: None };
+        let (input_commands, control_end) = bounded(4);
+        let refused = RejectedConnection { reason: Rejection::UnlistedKey, address: None };
         let rejections = std::iter::repeat_n(refused, bounds.rejections).collect();
-        let script = Script { frames: arrivals, rejections, calls: calls_end, interruptions };
-        input.inlet = Box::new(script);
-        input.channels.control = control_end;
-        Self { input, frames, calls, inbox: mailbox.inbox, feedback, control, events, interrupt }
+        let script =
+            ScriptedReceiver { frames: arrivals, rejections, calls: calls_end, interruptions };
+        input.frame_receiver = Box::new(script);
+        input.channels.input_commands = control_end;
+        Self {
+            input,
+            frames,
+            calls,
+            inbox: mailbox.inbox,
+            feedback,
+            input_commands,
+            events,
+            interrupt,
+        }
     }
 
     pub(super) fn put(&self, sequence: u64, payload: Payload) {
         self.put_frame(header(sequence), payload);
     }
 
-    pub(super) fn put_frame(&self, header: Header, payload: Payload) {
+    pub(super) fn put_frame(&self, header: FrameHeader, payload: Payload) {
         let frame = Ok(Frame { header, payload });
-        self.frames.send(Received { frame, authenticated: None }).unwrap();
+        self.frames.send(ReceivedFrame { frame, authenticated: None }).unwrap();
     }
 
-    pub(super) fn turn(&mut self, millis: u64) -> Next {
+    pub(super) fn turn(&mut self, millis: u64) -> InputStep {
         self.input.turn(at(millis)).unwrap()
     }
 
     /// Runs a turn after which the thread waits.
-    pub(super) fn waits(&mut self, millis: u64) -> Wait {
+    pub(super) fn waits(&mut self, millis: u64) -> InputWait {
         let next = self.turn(millis);
-        let Next::Wait(wait) = next else { panic!("{next:?}") };
+        let InputStep::Wait(wait) = next else { panic!("{next:?}") };
         wait
     }
 
@@ -139,7 +149,7 @@ impl Bench {
 
     /// Announces an ending, as the output thread does.
     pub(super) fn end(&mut self, ending: Ending) {
-        self.control.send(Control::End(ending)).unwrap();
+        self.input_commands.send(InputCommand::End(ending)).unwrap();
     }
 }
 

@@ -1,19 +1,19 @@
 //! When the inbox ends, and when the thread does.
 
 use super::*;
-use crate::link::frame::{Acknowledgement, InboxState, Phase};
+use crate::link::frame::{Acknowledgement, InboxState, ServerPhase};
 
 #[test]
 fn the_input_thread_ends_after_the_output_thread() {
     let mut bench = Bench::new(&Bounds::default());
     bench.waits(0);
-    drop(bench.control);
-    assert_eq!(bench.input.turn(at(1)).unwrap(), Next::End);
+    drop(bench.input_commands);
+    assert_eq!(bench.input.turn(at(1)).unwrap(), InputStep::End);
 
     let mut bench = Bench::new(&Bounds::default());
     bench.put(1, Payload::HEARTBEAT);
     drop(bench.feedback);
-    assert_eq!(bench.input.turn(at(1)).unwrap(), Next::End, "the output thread has ended");
+    assert_eq!(bench.input.turn(at(1)).unwrap(), InputStep::End, "the output thread has ended");
 }
 
 /// The output thread of a leaving server passes on the removal of its last peer, and exits at once.
@@ -32,7 +32,7 @@ fn a_change_is_applied_even_if_the_output_thread_exits_in_the_same_turn() {
         }
 
         let (done, completion) = crossbeam_channel::bounded(1);
-        let change = Change {
+        let change = ConfigChange {
             removed: vec![PEER],
             senders: Vec::new(),
             receivers: Vec::new(),
@@ -41,12 +41,12 @@ fn a_change_is_applied_even_if_the_output_thread_exits_in_the_same_turn() {
             done,
         };
         let exit = move || {
-            bench.control.send(Control::Change(change)).unwrap();
+            bench.input_commands.send(InputCommand::ConfigChange(change)).unwrap();
             drop(bench.feedback);
         };
         bench.interrupt.send(Box::new(exit)).unwrap();
 
-        assert_eq!(bench.input.turn(at(100)).unwrap(), Next::End);
+        assert_eq!(bench.input.turn(at(100)).unwrap(), InputStep::End);
         assert_eq!(completion.try_recv(), Ok(()));
         assert!(!bench.input.is_inbox_open());
     }
@@ -135,8 +135,8 @@ fn leaving() -> Bench {
     bench
 }
 
-fn in_phase(phase: Phase, sequence: u64) -> Header {
-    Header { phase, ..header(sequence) }
+fn in_phase(phase: ServerPhase, sequence: u64) -> FrameHeader {
+    FrameHeader { phase, ..header(sequence) }
 }
 
 /// The peer timeout is 5 s, and the linger time 3 s.
@@ -153,8 +153,8 @@ fn a_peer_that_is_absent_or_down_is_lost_after_the_linger_time() {
 }
 
 /// Returns the header of the last frame of a process that has shut down.
-fn ended(sequence: u64) -> Header {
-    let mut header = in_phase(Phase::Stopping, sequence);
+fn ended(sequence: u64) -> FrameHeader {
+    let mut header = in_phase(ServerPhase::Stopping, sequence);
     header.acknowledgement.inbox = InboxState::Ended;
     header
 }
@@ -163,7 +163,7 @@ fn ended(sequence: u64) -> Header {
 #[test]
 fn the_time_to_restart_begins_when_the_shutdown_of_a_peer_is_over() {
     let mut bench = leaving();
-    bench.put_frame(in_phase(Phase::Stopping, 1), Payload::GOODBYE);
+    bench.put_frame(in_phase(ServerPhase::Stopping, 1), Payload::GOODBYE);
     for now in (0..2_500).step_by(500) {
         bench.waits(now);
     }
@@ -172,7 +172,7 @@ fn the_time_to_restart_begins_when_the_shutdown_of_a_peer_is_over() {
 
     // The last frame is lost, so the peer falls silent instead.
     let mut bench = leaving();
-    bench.put_frame(in_phase(Phase::Stopping, 1), Payload::GOODBYE);
+    bench.put_frame(in_phase(ServerPhase::Stopping, 1), Payload::GOODBYE);
     assert_eq!(end_of_inbox(&mut bench, 0), 8_000);
 }
 
@@ -180,7 +180,7 @@ fn the_time_to_restart_begins_when_the_shutdown_of_a_peer_is_over() {
 fn a_peer_that_has_stopped_gets_the_linger_time_to_restart() {
     let stopped = || {
         let mut bench = leaving();
-        bench.put_frame(in_phase(Phase::Stopping, 1), Payload::GOODBYE);
+        bench.put_frame(in_phase(ServerPhase::Stopping, 1), Payload::GOODBYE);
         bench.put_frame(ended(2), Payload::HEARTBEAT);
         bench.waits(0);
         bench
@@ -194,7 +194,7 @@ fn a_peer_that_has_stopped_gets_the_linger_time_to_restart() {
     assert_eq!(end_of_inbox(&mut bench, 100_000), 103_000);
 
     let mut bench = stopped();
-    let restarted = Header { incarnation: process(9), ..in_phase(Phase::Finished, 1) };
+    let restarted = FrameHeader { incarnation: process(9), ..in_phase(ServerPhase::Finished, 1) };
     bench.put_frame(restarted, Payload::GOODBYE);
     assert_eq!(end_of_inbox(&mut bench, 500), 500);
     assert_eq!(bench.input.outcome.losses, []);
@@ -205,7 +205,7 @@ fn a_peer_that_crashes_and_finishes_in_its_next_process_is_no_loss() {
     let mut bench = leaving();
     bench.put(1, batch(&["one"]));
     bench.waits(0);
-    let restarted = Header { incarnation: process(9), ..in_phase(Phase::Finished, 1) };
+    let restarted = FrameHeader { incarnation: process(9), ..in_phase(ServerPhase::Finished, 1) };
     bench.put_frame(restarted, Payload::GOODBYE);
     assert_eq!(end_of_inbox(&mut bench, 1), 1);
     assert_eq!(bench.input.outcome.losses, []);
@@ -218,8 +218,8 @@ fn a_lost_peer_that_turns_out_to_have_finished_is_no_loss() {
     for now in (0..10_000).step_by(500) {
         bench.waits(now);
     }
-    bench.put_frame(in_phase(Phase::Finished, 1), Payload::GOODBYE);
-    bench.put_frame(Header { phase: Phase::Finished, ..ended(2) }, Payload::HEARTBEAT);
+    bench.put_frame(in_phase(ServerPhase::Finished, 1), Payload::GOODBYE);
+    bench.put_frame(FrameHeader { phase: ServerPhase::Finished, ..ended(2) }, Payload::HEARTBEAT);
     bench.end(Ending::Leave);
     assert_eq!(end_of_inbox(&mut bench, 10_000), 10_000);
     assert_eq!(bench.input.outcome.losses, []);
@@ -233,7 +233,7 @@ fn a_lost_peer_that_has_just_come_up_gets_the_linger_time_to_hear_this_server() 
     for now in (0..10_000).step_by(500) {
         bench.waits(now);
     }
-    let first = Header { acknowledgement: Acknowledgement::NONE, ..header(1) };
+    let first = FrameHeader { acknowledgement: Acknowledgement::NONE, ..header(1) };
     bench.put_frame(first, Payload::HEARTBEAT);
     bench.waits(10_000);
     bench.end(Ending::Leave);
@@ -247,7 +247,7 @@ fn a_draining_inbox_ends_soon_after_its_last_envelope() {
     bench.put(1, batch(&["the last one"]));
     bench.turn(0);
     let (done, _) = crossbeam_channel::bounded(0);
-    bench.control.send(Control::Drain(done)).unwrap();
+    bench.input_commands.send(InputCommand::Drain(done)).unwrap();
     assert_eq!(bench.waits(100).timeout, Some(INBOX_POLL_INTERVAL));
     bench.inbox.try_recv().unwrap();
     bench.turn(102);

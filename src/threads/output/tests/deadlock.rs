@@ -19,11 +19,11 @@ impl Bench {
     }
 
     fn with(peers: Vec<Pid>) -> Self {
-        let limits = Limits { on_outage: OnOutage::Wait, ..Limits::TEST };
+        let limits = LinkLimits { on_outage: OnOutage::Wait, ..LinkLimits::TEST };
         let options =
             ServerOptions { peers, limits, outbox_capacity: 100, linger: HOUR, ..options() };
         let (server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
-        let mut status = feedback_of(8, Presence::Up).status;
+        let mut status = feedback_of(8, PeerPresence::Up).status;
         status.received_ack.of = Some(process(7));
         let mut bench = Self { server, _departures, status, now: at(0), reads_events: false };
         bench.run(1);
@@ -42,7 +42,7 @@ impl Bench {
     }
 
     fn end(&mut self, ending: Ending) {
-        self.server.requests.send(Request::End(ending)).unwrap();
+        self.server.requests.send(OutputRequest::End(ending)).unwrap();
     }
 
     /// Runs the server for `seconds`, and returns the warnings that it gave.
@@ -51,7 +51,7 @@ impl Bench {
         for _ in 0..seconds {
             let status = PeerStatus { heard_at: self.now, confirmed_at: self.now, ..self.status };
             for &peer in &self.server.shared.options.peers {
-                self.server.output.dispatcher.handle_feedback(&Feedback { peer, status });
+                self.server.output.dispatcher.handle_feedback(&PeerFeedback { peer, status });
             }
             warnings.extend(warnings_between(&mut self.server, self.now, self.now + ms(999)));
             self.now += ms(1_000);
@@ -74,7 +74,7 @@ impl Bench {
 
     fn acknowledge_one_batch(&mut self) {
         let progress = &mut self.status.received_ack.streams[StreamId::MAILBOX];
-        *progress = Progress::up_to(Position::start_of(progress.next.next()));
+        *progress = StreamProgress::up_to(StreamPosition::start_of(progress.next.next()));
     }
 }
 
@@ -152,7 +152,7 @@ fn a_flush_causes_no_warning_beside_a_steady_reader_or_an_absent_peer() {
         bench.acknowledge_one_batch();
         bench.assert_quiet_for(9);
     }
-    bench.status.presence = Presence::Down;
+    bench.status.presence = PeerPresence::Down;
     bench.assert_quiet_for(30);
     assert_eq!(flushes[4].poll(), None);
 }
@@ -180,10 +180,10 @@ fn an_acknowledgement_restarts_the_ten_seconds() {
 #[test]
 fn the_ten_seconds_count_only_while_the_peer_is_back_with_an_open_inbox() {
     let troubles: [fn(&mut PeerStatus); 3] = [
-        |status| status.presence = Presence::Down,
+        |status| status.presence = PeerPresence::Down,
         |status| status.is_unreached_since_start = true,
         |status| {
-            status.phase = Phase::Stopping;
+            status.phase = ServerPhase::Stopping;
             status.received_ack.inbox = InboxState::Closed;
         },
     ];
@@ -233,9 +233,13 @@ fn a_server_that_is_stopping_does_not_warn() {
     let mut bench = Bench::new();
     bench.block_outbox();
     bench.assert_quiet_for(9);
-    let placeholder = bench.server.outboxes.open_placeholder();
+    let placeholder = bench.server.outbox_opener.open_placeholder();
     let (done, _) = crossbeam_channel::bounded(0);
-    bench.server.requests.send(Request::Drain { timeout: Some(HOUR), placeholder, done }).unwrap();
+    bench
+        .server
+        .requests
+        .send(OutputRequest::Drain { timeout: Some(HOUR), placeholder, done })
+        .unwrap();
     bench.assert_quiet_for(30);
     bench.end(Ending::Finish);
     bench.assert_quiet_for(30);

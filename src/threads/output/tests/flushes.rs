@@ -6,39 +6,39 @@ use harness::within_bound;
 
 use super::*;
 use crate::link::OnOutage;
-use crate::link::frame::Sequence;
+use crate::link::frame::SequenceNumber;
 use crate::threads::flush::FlushError;
 
 const THIRD: Pid = Pid::new(3);
 
 /// Creates a server with two peers that are up, and that acknowledge nothing by themselves.
 fn server_with_two_peers() -> ServerParts {
-    let limits = Limits { on_outage: OnOutage::Wait, ..Limits::TEST };
+    let limits = LinkLimits { on_outage: OnOutage::Wait, ..LinkLimits::TEST };
     let options =
         ServerOptions { peers: vec![PEER, THIRD], limits, outbox_capacity: 100, ..options() };
     let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
     for peer in [PEER, THIRD] {
-        tell(&mut server, Feedback { peer, ..feedback_of(8, Presence::Up) });
+        tell(&mut server, PeerFeedback { peer, ..feedback_of(8, PeerPresence::Up) });
     }
     server
 }
 
 fn run(server: &mut ServerParts) {
-    while server.output.turn(NOW) == Next::Again {}
+    while server.output.turn(NOW) == OutputStep::Again {}
 }
 
-fn tell(server: &mut ServerParts, feedback: Feedback) {
+fn tell(server: &mut ServerParts, feedback: PeerFeedback) {
     server.output.dispatcher.handle_feedback(&feedback);
     run(server);
 }
 
 /// Returns the feedback that the peer is up, and has received this many payloads of a stream.
-fn acknowledgement(peer: Pid, stream: StreamId, payloads: usize) -> Feedback {
-    let mut status = feedback_of(8, Presence::Up).status;
+fn acknowledgement(peer: Pid, stream: StreamId, payloads: usize) -> PeerFeedback {
+    let mut status = feedback_of(8, PeerPresence::Up).status;
     status.received_ack.of = Some(process(7));
-    let next = Position::start_of(Sequence::FIRST.plus(payloads));
-    status.received_ack.streams[stream] = Progress::up_to(next);
-    Feedback { peer, status }
+    let next = StreamPosition::start_of(SequenceNumber::FIRST.plus(payloads));
+    status.received_ack.streams[stream] = StreamProgress::up_to(next);
+    PeerFeedback { peer, status }
 }
 
 /// Sends more than a window takes.
@@ -53,7 +53,7 @@ fn block(server: &mut ServerParts, outbox: &Sender<Envelope>, envelope: &Envelop
 #[test]
 fn the_blocked_outbox_of_another_peer_does_not_hold_up_a_flush() {
     let mut server = server_with_two_peers();
-    let outbox = server.outboxes.open(THIRD);
+    let outbox = server.outbox_opener.open(THIRD);
     block(&mut server, &outbox, &Envelope::to(THIRD, ""));
     let flush = server.flusher.begin(PEER, Duration::MAX);
     run(&mut server);
@@ -155,7 +155,7 @@ fn answers_that_block_their_outbox_hold_up_a_flush_only_while_their_peer_is_up()
     run(&mut server);
     assert_eq!(flush.poll(), None);
 
-    tell(&mut server, feedback_of(8, Presence::Down));
+    tell(&mut server, feedback_of(8, PeerPresence::Down));
     assert_eq!(server.output.blocked(NOW).len(), 1);
     assert_eq!(flush.poll(), Some(Ok(())));
 }
@@ -173,7 +173,7 @@ fn a_flush_does_not_wait_for_the_empty_payloads_that_returned_replies_leave_behi
     run(&mut server);
     assert_eq!(flush.poll(), None);
 
-    tell(&mut server, feedback_of(9, Presence::Up));
+    tell(&mut server, feedback_of(9, PeerPresence::Up));
     assert_eq!(returned_messages(&server).len(), 3);
     assert_eq!(flush.poll(), Some(Ok(())));
 }
@@ -181,7 +181,7 @@ fn a_flush_does_not_wait_for_the_empty_payloads_that_returned_replies_leave_behi
 #[test]
 fn a_flush_waits_for_a_reply_although_the_payload_behind_it_has_become_empty() {
     let (mut server, _departures) = server(10);
-    let replies = server.outboxes.open(PEER);
+    let replies = server.outbox_opener.open(PEER);
     for bytes in [10, 500] {
         replies.send(reply_of(vec![0; bytes].into())).unwrap();
         run(&mut server);
@@ -192,7 +192,8 @@ fn a_flush_waits_for_a_reply_although_the_payload_behind_it_has_become_empty() {
     let flush = server.flusher.begin(PEER, Duration::MAX);
     run(&mut server);
 
-    for mut feedback in [feedback_of(8, Presence::Up), acknowledgement(PEER, StreamId::MAILBOX, 1)]
+    for mut feedback in
+        [feedback_of(8, PeerPresence::Up), acknowledgement(PEER, StreamId::MAILBOX, 1)]
     {
         feedback.status.max_message = 100;
         tell(&mut server, feedback);
@@ -206,11 +207,11 @@ fn a_flush_waits_for_a_reply_although_the_payload_behind_it_has_become_empty() {
 fn a_response_holds_up_an_open_flush_again_when_its_peer_comes_back() {
     let mut server = server_with_two_peers();
     server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
-    let replies = server.outboxes.open(PEER);
+    let replies = server.outbox_opener.open(PEER);
     replies.send(reply_of("reply".into())).unwrap();
     let flush = server.flusher.begin(PEER, Duration::MAX);
     run(&mut server);
-    tell(&mut server, feedback_of(8, Presence::Down));
+    tell(&mut server, feedback_of(8, PeerPresence::Down));
 
     tell(&mut server, acknowledgement(PEER, StreamId::MAILBOX, 1));
     assert!(!server.output.link().streams().has_unacknowledged_ordinary());
@@ -226,7 +227,7 @@ fn a_failure_of_the_input_thread_releases_a_flush_and_fails_later_ones() {
     assert_eq!(flush.poll(), None);
 
     drop(server.input);
-    assert_eq!(server.output.turn(NOW), Next::End);
+    assert_eq!(server.output.turn(NOW), OutputStep::End);
     server.output.exit(NOW);
     let losses = vec![Loss::Failed, Loss::Unacknowledged { peer: PEER, count: 1 }];
     assert_eq!(flush.poll(), Some(Err(FlushError::Lost { pid: PEER, losses })));
@@ -238,11 +239,11 @@ fn a_failure_of_the_input_thread_releases_a_flush_and_fails_later_ones() {
 fn an_outbox_that_opens_as_the_server_ends_either_delivers_or_is_disconnected() {
     let (mut server, _departures) = server(1);
     drop(server.mailbox.outbox);
-    let in_time = server.outboxes.open(PEER);
+    let in_time = server.outbox_opener.open(PEER);
     in_time.send(Envelope::to(PEER, "in time")).unwrap();
     server.output.begin_ending(Ending::Leave, NOW);
     assert!(server.output.link().streams().has_unacknowledged_ordinary());
-    let too_late = server.outboxes.open(PEER);
+    let too_late = server.outbox_opener.open(PEER);
     too_late.send(Envelope::to(PEER, "too late")).unwrap_err();
 
     let flush = server.flusher.begin(PEER, Duration::MAX);
@@ -272,7 +273,7 @@ fn finish_during_a_flush_and_a_flood() -> (Option<Result<(), FlushError>>, u64) 
     let outbox = server.mailbox.outbox.clone();
     while outbox.try_send(Envelope::to(PEER, "")).is_ok() {}
     let flush = server.flusher.begin(PEER, Duration::MAX);
-    server.requests.send(Request::End(Ending::Finish)).unwrap();
+    server.requests.send(OutputRequest::End(Ending::Finish)).unwrap();
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| while outbox.send(Envelope::to(PEER, "")).is_ok() {});

@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::endpoint::Endpoint;
-use crate::link::frame::{Frame, Payload, Silence};
+use crate::link::frame::{Frame, Payload, SilenceMillis};
 use crate::tests::fixtures::header;
-use crate::transport::memory::Arrivals;
+use crate::transport::memory::ArrivalSender;
 
 /// A server that has a message for its peer.
 struct Bench {
     server: ServerParts,
     _departures: Departures,
-    arrivals: Arrivals,
+    arrivals: ArrivalSender,
     now: Time,
 }
 
@@ -20,16 +20,15 @@ impl Bench {
         let options = ServerOptions { linger, ..options() };
         let (server, _departures, arrivals) =
             assemble(options, crossbeam_channel::unbounded(), now);
-        server
-            .shared
-            .peer_counters(PEER)
-            .update_clues(|clues| clues.set_url(&Endpoint::parse("db-2:4001")));
+        server.shared.peer_counters(PEER).update_observations(|observations| {
+            observations.set_url(&Endpoint::parse("db-2:4001"))
+        });
         server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
         Self { server, _departures, arrivals, now }
     }
 
     /// Lets some time pass, and runs both threads.
-    fn step(&mut self) -> Next {
+    fn step(&mut self) -> OutputStep {
         self.now += ms(100);
         self.server.input.turn(self.now).unwrap();
         self.server.output.turn(self.now)
@@ -38,15 +37,15 @@ impl Bench {
     /// Lets the input thread read a heartbeat of the peer, which last heard us `silence` ago.
     fn hear_peer(&mut self, silence: Duration) {
         let mut header = header(1);
-        header.acknowledgement.silence = Silence::new(silence);
+        header.acknowledgement.silence = SilenceMillis::new(silence);
         self.arrivals.put(Frame { header, payload: Payload::HEARTBEAT });
         self.server.input.turn(self.now).unwrap();
     }
 
     /// Runs until the output thread decides to exit.
     fn end(&mut self, ending: Ending) {
-        self.server.requests.send(Request::End(ending)).unwrap();
-        while self.step() != Next::End {
+        self.server.requests.send(OutputRequest::End(ending)).unwrap();
+        while self.step() != OutputStep::End {
             assert!(self.now < at(60_000), "{ending:?} still waits");
         }
     }
@@ -90,12 +89,12 @@ fn without_a_linger_time_a_silent_peer_has_a_diagnosis_before_it_is_down() {
 #[test]
 fn after_a_drain_a_peer_has_a_diagnosis_although_it_comes_up_as_the_thread_exits() {
     let mut bench = Bench::new(ms(3_000));
-    let placeholder = bench.server.outboxes.open_placeholder();
+    let placeholder = bench.server.outbox_opener.open_placeholder();
     let (done, _is_done) = crossbeam_channel::bounded(0);
     bench
         .server
         .requests
-        .send(Request::Drain { timeout: Some(ms(30_000)), placeholder, done })
+        .send(OutputRequest::Drain { timeout: Some(ms(30_000)), placeholder, done })
         .unwrap();
     bench.step();
     bench.end(Ending::Finish);

@@ -9,7 +9,7 @@ const LINGER: Duration = ms(5_000);
 struct Bench {
     server: ServerParts,
     _departures: Departures,
-    feedback: Sender<Feedback>,
+    feedback: Sender<PeerFeedback>,
     read: u32,
 }
 
@@ -20,7 +20,7 @@ impl Bench {
         let options = ServerOptions { outbox_capacity: 10, linger: LINGER, ..options() };
         let (server, _departures, _) = assemble(options, (feedback.clone(), feedback_end), at(0));
         while server.mailbox.outbox.try_send(Envelope::to(PEER, "order")).is_ok() {}
-        server.requests.send(Request::End(Ending::Drop)).unwrap();
+        server.requests.send(OutputRequest::End(Ending::Drop)).unwrap();
         let mut bench = Self { server, _departures, feedback, read: 0 };
         assert_eq!(bench.run(at(0), at(0)), None);
         bench.report_read(at(0));
@@ -34,20 +34,20 @@ impl Bench {
     }
 
     fn report(&self, heard_at: Time) {
-        let mut status = feedback_of(8, Presence::Up).status;
+        let mut status = feedback_of(8, PeerPresence::Up).status;
         status.heard_at = heard_at;
         status.confirmed_at = heard_at;
         status.ack_to_send.inbox = InboxState::Closed;
         status.received_ack.of = Some(process(7));
         status.received_ack.streams[StreamId::MAILBOX].entered = Some(self.read).filter(|n| *n > 0);
-        self.feedback.send(Feedback { peer: PEER, status }).unwrap();
+        self.feedback.send(PeerFeedback { peer: PEER, status }).unwrap();
     }
 
     /// Runs a turn every 100 ms. Returns when the server has given up, if it has.
     fn run(&mut self, mut now: Time, end: Time) -> Option<Time> {
         while now <= end {
             self.report(now);
-            if self.server.output.turn(now) == Next::End {
+            if self.server.output.turn(now) == OutputStep::End {
                 return Some(now);
             }
             now += ms(100);
@@ -92,6 +92,6 @@ fn a_thread_without_a_timer_still_wakes_up_to_notice_a_pause() {
     let options = ServerOptions { peers: Vec::new(), ..options() };
     let heartbeat = options.limits.heartbeat;
     let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
-    let Next::Wait(wait) = server.output.turn(NOW) else { panic!("the thread has no work") };
+    let OutputStep::Wait(wait) = server.output.turn(NOW) else { panic!("the thread has no work") };
     assert_eq!(wait.until, NOW + heartbeat);
 }

@@ -16,7 +16,7 @@ struct Bench {
 impl Bench {
     /// Returns a server whose application has read an event, and is now at the limit of 8 MiB.
     fn new(on_outage: OnOutage) -> Self {
-        let limits = Limits { on_outage, window: 1 << 20, ..Limits::TEST };
+        let limits = LinkLimits { on_outage, window: 1 << 20, ..LinkLimits::TEST };
         let options = ServerOptions { limits, outbox_capacity: 200, ..options() };
         let (server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
         let message = Envelope::to(Pid::new(3), vec![0; 1 << 20]);
@@ -47,7 +47,7 @@ impl Bench {
         let mut warnings = loud_warnings(|| {
             while self.now < end {
                 application(self);
-                while self.server.output.turn(self.now) == Next::Again {}
+                while self.server.output.turn(self.now) == OutputStep::Again {}
                 self.now += STEP;
             }
         });

@@ -6,16 +6,16 @@ use std::sync::MutexGuard;
 use bytes::Bytes;
 use crossbeam_channel::Sender;
 
-use super::Table;
+use super::CallTable;
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::threads::questions::Questions;
+use crate::threads::questions::SharedCallTable;
 use crate::threads::questions::call::Call;
 
 /// A log entry that tells the simulation what became of a question.
 #[derive(Debug)]
-pub(crate) enum Passed {
+pub(crate) enum QuestionLogEntry {
     /// A call has chosen a process for this question.
     Asked(Envelope),
     /// The call with this message has withdrawn its question in order to ask again, because the
@@ -41,17 +41,17 @@ pub(crate) struct OpenCall {
     pub(crate) blocked_at: Option<Pid>,
 }
 
-impl Questions {
+impl SharedCallTable {
     /// Works like [`lock`](Self::lock), but schedules no calls.
-    pub(crate) fn inspect(&self) -> MutexGuard<'_, Table> {
+    pub(crate) fn inspect(&self) -> MutexGuard<'_, CallTable> {
         self.table.lock()
     }
 }
 
-impl Table {
+impl CallTable {
     /// Returns the entries of the log since the last call, in order.
-    pub(crate) fn take_passed(&mut self) -> Vec<Passed> {
-        mem::take(&mut self.passed)
+    pub(crate) fn take_question_log(&mut self) -> Vec<QuestionLogEntry> {
+        mem::take(&mut self.question_log)
     }
 
     /// Returns the calls that have neither ended nor been abandoned.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::route::Route;
+use super::route::NetworkRoute;
 use crate::time::Time;
 
 /// The longest delay of a duplicated or reordered frame.
@@ -19,7 +19,7 @@ const DETOUR: Duration = Duration::from_secs(3);
 /// The faults that are injected into the traffic from one server to another. `loss`, `repeats` and
 /// `detours` are probabilities between 0.0 and 1.0.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Faults {
+pub(crate) struct LineFaults {
     /// The link is cut until this time: all frames on it are lost, and no attempt to connect is
     /// answered.
     pub(crate) cut_until: Time,
@@ -41,25 +41,25 @@ pub(crate) struct Faults {
 
 /// Simulates the network link from one server to another. Each link has its own random number
 /// generator, so traffic on other links does not affect which frames this one loses or delays.
-pub(crate) struct Line {
-    pub(crate) faults: Faults,
+pub(crate) struct SimulatedLine {
+    pub(crate) faults: LineFaults,
     /// The arrival time of the last frame that was not picked for reordering. The next such frame
     /// cannot arrive before this time, which keeps these frames in order.
     last_arrival: Time,
     rng: Rng,
 }
 
-impl Line {
-    pub(super) fn new(seed: u64, Route { from, to }: Route) -> Self {
+impl SimulatedLine {
+    pub(super) fn new(seed: u64, NetworkRoute { from, to }: NetworkRoute) -> Self {
         let route = u64::from(from.as_u32()) << 32 | u64::from(to.as_u32());
         // The seeds of two routes may differ in only a few bits. `fork` scrambles the seed, so that
         // the routes' random sequences are unrelated.
         let rng = Rng::with_seed(Rng::with_seed(seed).u64(..) ^ route).fork();
-        Self { faults: Faults::default(), last_arrival: Time::START, rng }
+        Self { faults: LineFaults::default(), last_arrival: Time::START, rng }
     }
 
     pub(super) fn heal(&mut self) {
-        self.faults = Faults::default();
+        self.faults = LineFaults::default();
         self.forget_order();
     }
 
@@ -105,10 +105,10 @@ mod tests {
     use super::*;
     use crate::id::Pid;
 
-    const ROUTE: Route = Route { from: Pid::new(1), to: Pid::new(2) };
+    const ROUTE: NetworkRoute = NetworkRoute { from: Pid::new(1), to: Pid::new(2) };
 
-    fn transmit(seed: u64, route: Route) -> Vec<Option<Time>> {
-        let mut line = Line::new(seed, route);
+    fn transmit(seed: u64, route: NetworkRoute) -> Vec<Option<Time>> {
+        let mut line = SimulatedLine::new(seed, route);
         line.faults.loss = 0.3;
         line.faults.delay = Duration::from_millis(5)..Duration::from_millis(9);
         (0..1_000)

@@ -1,17 +1,17 @@
 //! Identifies the simulated network link from one server to another.
 
 use crate::id::Pid;
-use crate::link::frame::Header;
+use crate::link::frame::FrameHeader;
 
 /// The sender and the receiver of frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Route {
+pub(crate) struct NetworkRoute {
     pub(crate) from: Pid,
     pub(crate) to: Pid,
 }
 
-impl Route {
-    pub(crate) fn of(header: &Header) -> Self {
+impl NetworkRoute {
+    pub(crate) fn of(header: &FrameHeader) -> Self {
         Self { from: header.from, to: header.to }
     }
 

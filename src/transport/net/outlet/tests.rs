@@ -1,4 +1,4 @@
-//! An outlet to a peer whose name has several addresses. Each test plays DNS and the servers at
+//! A frame sender to a peer whose name has several addresses. Each test plays DNS and the servers at
 //! those addresses, so it sees every lookup and handshake, and decides when and how they end.
 
 use std::net::{SocketAddr, TcpListener};
@@ -14,7 +14,7 @@ use crate::stats::ConnectionFailure::{Name, OtherServer, Refused, Unanswered};
 use crate::tests::fixtures::PEER;
 use crate::transport::ConnectionEvent::{Failed, Made};
 use crate::transport::net::attempt::candidates_at;
-use crate::transport::net::{OpenError, Opener};
+use crate::transport::net::{ConnectionOpener, OpenError};
 
 /// A step at which an attempt waits for the test.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ enum Step {
 
 #[derive(Debug)]
 struct Handshake {
-    candidate: Candidate,
+    candidate: CandidateAddress,
     result: Sender<Result<(), ConnectionFailure>>,
 }
 
@@ -42,8 +42,8 @@ impl Handshake {
 /// Passes each step to the test. A step fails if the test drops it.
 struct ScriptedOpener(Sender<Step>);
 
-impl Opener for ScriptedOpener {
-    fn resolve(&self, _url: &Endpoint) -> io::Result<Vec<Candidate>> {
+impl ConnectionOpener for ScriptedOpener {
+    fn resolve(&self, _url: &Endpoint) -> io::Result<Vec<CandidateAddress>> {
         let (sender, addresses) = bounded(1);
         self.0.send(Step::Lookup(sender)).map_err(io::Error::other)?;
         addresses.recv().map(candidates_at).map_err(io::Error::other)
@@ -52,7 +52,7 @@ impl Opener for ScriptedOpener {
     fn open(
         &self,
         _socket: Socket,
-        candidate: &Candidate,
+        candidate: &CandidateAddress,
         _keys: Option<&Arc<Keyring>>,
         _timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError> {
@@ -85,7 +85,7 @@ impl Connection for IdleConnection {
 }
 
 struct Bench {
-    outlet: NetOutlet,
+    frame_sender: NetFrameSender,
     steps: Receiver<Step>,
     /// Two addresses that accept connections, in the order in which an attempt tries them.
     addresses: [SocketAddr; 2],
@@ -95,25 +95,30 @@ struct Bench {
 impl Bench {
     fn new() -> Self {
         let (notify, _) = bounded(1);
-        Self::with_launcher(Launcher::new(notify).unwrap())
+        Self::with_launcher(AttemptLauncher::new(notify).unwrap())
     }
 
-    fn with_launcher(launcher: Launcher) -> Self {
+    fn with_launcher(launcher: AttemptLauncher) -> Self {
         let listeners = std::array::from_fn(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         let mut addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
         addresses.sort();
         let (sender, steps) = unbounded();
-        let attempt = Attempt::new(
+        let attempt = ConnectAttempt::new(
             PEER,
             &Endpoint::parse("tcp://db-2:4001"),
             Arc::new(ScriptedOpener(sender)),
             None,
         );
-        Self { outlet: NetOutlet::new(attempt, launcher), steps, addresses, _listeners: listeners }
+        Self {
+            frame_sender: NetFrameSender::new(attempt, launcher),
+            steps,
+            addresses,
+            _listeners: listeners,
+        }
     }
 
     fn connect(&mut self) {
-        self.outlet.connect(Timeouts { connect: BOUND, handshake: BOUND });
+        self.frame_sender.connect(ConnectTimeouts { connect: BOUND, handshake: BOUND });
     }
 
     #[track_caller]
@@ -138,11 +143,11 @@ impl Bench {
 
     #[track_caller]
     fn expect_event(&mut self, expected: ConnectionEvent) {
-        let event = poll("an event", || self.outlet.poll(Time::START), Option::is_some);
+        let event = poll("an event", || self.frame_sender.poll(Time::START), Option::is_some);
         assert_eq!(event, Some(expected));
     }
 
-    /// Makes the outlet's first connection. The lookup of the peer's host name returns only
+    /// Makes the frame sender's first connection. The lookup of the peer's host name returns only
     /// `address`.
     fn find_peer_at(&mut self, address: SocketAddr) {
         self.connect();
@@ -174,11 +179,11 @@ impl Bench {
 
     fn change_keys(&mut self) {
         let keys = Keyring { secret: SecretKey::generate().unwrap(), peers: [].into() };
-        self.outlet.handle_keys(&Arc::new(keys));
+        self.frame_sender.handle_keys(&Arc::new(keys));
     }
 }
 
-/// Waits until an attempt has a result, but does not let the outlet take it.
+/// Waits until an attempt has a result, but does not let the frame sender take it.
 fn await_end(attempt: Option<&Receiver<AttemptResult>>) {
     let result = attempt.expect("the attempt has begun");
     wait_until(|| !result.is_empty());
@@ -191,10 +196,10 @@ fn a_slow_lookup_delays_neither_another_peer_nor_the_shutdown() {
         slow.connect();
         let _unanswered = slow.expect_lookup();
 
-        let mut other = Bench::with_launcher(slow.outlet.launcher.clone());
+        let mut other = Bench::with_launcher(slow.frame_sender.launcher.clone());
         other.find_peer_at(other.addresses[0]);
-        Box::new(other.outlet).close(Duration::ZERO);
-        Box::new(slow.outlet).close(Duration::ZERO);
+        Box::new(other.frame_sender).close(Duration::ZERO);
+        Box::new(slow.frame_sender).close(Duration::ZERO);
     });
 }
 
@@ -239,7 +244,7 @@ fn only_the_new_address_counts_once_the_name_has_moved() {
     }
 }
 
-/// Refused attempts reveal a crash, so the outlet must report them without waiting for its search
+/// Refused attempts reveal a crash, so the frame sender must report them without waiting for its search
 /// at the peer's other addresses.
 #[test]
 fn a_slow_search_finds_the_peer_while_failures_at_its_last_address_are_reported() {
@@ -261,8 +266,8 @@ fn a_failed_search_is_not_reported_and_is_repeated() {
     for cause in [Unanswered, OtherServer] {
         bench.get_refused_at(last);
         bench.expect_handshake(other).fail(cause);
-        await_end(bench.outlet.search.as_ref());
-        assert_eq!(bench.outlet.poll(Time::START), None);
+        await_end(bench.frame_sender.search.as_ref());
+        assert_eq!(bench.frame_sender.poll(Time::START), None);
     }
 }
 
@@ -273,10 +278,10 @@ fn new_keys_discard_a_connection_that_a_search_has_made_with_the_old_ones() {
     bench.find_peer_at(last);
     bench.get_refused_at(last);
     bench.expect_handshake(other).succeed();
-    await_end(bench.outlet.search.as_ref());
+    await_end(bench.frame_sender.search.as_ref());
 
     bench.change_keys();
-    assert_eq!(bench.outlet.poll(Time::START), None);
+    assert_eq!(bench.frame_sender.poll(Time::START), None);
 }
 
 #[test]
@@ -301,9 +306,9 @@ fn a_newer_attempt_replaces_the_connection_of_an_older_one_only_at_another_addre
             Some(index) => bench.complete(&newer, bench.addresses[index]),
             None => drop(newer),
         }
-        await_end(bench.outlet.result.as_ref());
-        assert_eq!(bench.outlet.poll(Time::START), event, "after it has found {found:?}");
-        assert!(bench.outlet.connection.is_some());
+        await_end(bench.frame_sender.result.as_ref());
+        assert_eq!(bench.frame_sender.poll(Time::START), event, "after it has found {found:?}");
+        assert!(bench.frame_sender.connection.is_some());
     }
 }
 
@@ -312,7 +317,7 @@ fn an_older_attempt_cannot_replace_the_connection_of_a_newer_one() {
     let mut bench = Bench::new();
     let _older = bench.start_lookup();
     bench.find_peer_at(bench.addresses[0]);
-    assert!(bench.outlet.replaced.is_none());
+    assert!(bench.frame_sender.replaced.is_none());
 }
 
 #[test]
@@ -321,11 +326,11 @@ fn no_attempt_outlives_a_change_of_the_keys() {
     for lookup in [bench.start_lookup(), bench.start_lookup()] {
         bench.complete(&lookup, bench.addresses[0]);
     }
-    await_end(bench.outlet.replaced.as_ref());
-    await_end(bench.outlet.result.as_ref());
+    await_end(bench.frame_sender.replaced.as_ref());
+    await_end(bench.frame_sender.result.as_ref());
 
     bench.change_keys();
-    assert_eq!(bench.outlet.poll(Time::START), None);
+    assert_eq!(bench.frame_sender.poll(Time::START), None);
 }
 
 /// The attempt connects to one of the wrong servers again, as if there were no other address. That
@@ -347,7 +352,7 @@ fn skipping_an_address_makes_the_next_attempt_begin_with_another_one() {
     let [first, second] = bench.addresses;
     bench.find_peer_at(first);
     for next in [second, first] {
-        bench.outlet.skip_address();
+        bench.frame_sender.skip_address();
         bench.connect();
         bench.answer_lookup(&[first, second]);
         bench.expect_handshake(next).succeed();

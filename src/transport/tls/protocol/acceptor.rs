@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 
 use rustls::ServerConnection;
 
-use super::admission::{Origin, PendingConnections, Source, TimeSlice};
+use super::admission::{ConnectionOrigin, ConnectionSource, PendingConnections, TimeSlice};
 use super::decrypt;
 use super::framing::Deframer;
-use super::handshake::{Handshake, PeerIdentity};
+use super::handshake::{PeerIdentity, PendingHandshake};
 use super::peer_addresses::PeerAddresses;
 use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::wire;
 use crate::rejection::Rejection;
-use crate::transport::{Received, Rejected};
+use crate::transport::{ReceivedFrame, RejectedConnection};
 
 /// How long a server that starts with an empty peer list postpones incoming handshakes. The
 /// application is probably about to add the peers, and until it does, the server would reject their
@@ -42,7 +42,7 @@ pub(super) const CONNECTIONS_PER_PEER: usize = 4;
 ///
 /// After each call of a `handle_*` method, the caller must collect all resulting
 /// [actions](Self::poll_action) and [frames](Self::poll_frame).
-pub(crate) struct Acceptor<Id> {
+pub(crate) struct TlsAcceptor<Id> {
     keys: Arc<Keyring>,
     max_body: usize,
     /// Handshakes in progress form two pools: one for the peers' IP addresses, and one for all
@@ -56,37 +56,37 @@ pub(crate) struct Acceptor<Id> {
     admission: PendingConnections<Id>,
     /// The TLS state of each unauthenticated connection. An entry is created only when the
     /// connection's first bytes are read.
-    handshakes: BTreeMap<Id, Box<Handshake>>,
+    handshakes: BTreeMap<Id, Box<PendingHandshake>>,
     /// No handshake is processed before this time. A server that starts with an empty peer list
     /// would reject every key, so it briefly gives the application time to add the peers.
     opens_at: Instant,
-    established: BTreeMap<Id, Established>,
+    established: BTreeMap<Id, EstablishedConnection>,
     /// The established connections with bytes to read, in the order in which they are read.
     readable: VecDeque<Id>,
-    actions: VecDeque<Action<Id>>,
-    frames: VecDeque<Decrypted>,
+    actions: VecDeque<AcceptorAction<Id>>,
+    frames: VecDeque<DecryptedFrame>,
 }
 
 /// A frame that is waiting for the caller to take it.
-struct Decrypted {
+struct DecryptedFrame {
     peer: PeerIdentity,
-    received: Received,
+    received: ReceivedFrame,
     address: Option<IpAddr>,
 }
 
 /// An action that the acceptor asks its caller to perform, because the acceptor does no I/O itself.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Action<Id> {
+pub(crate) enum AcceptorAction<Id> {
     /// Send these bytes on the connection. The vector is never empty.
     Send(Id, Vec<u8>),
     Close(Id),
-    Report(Rejected),
+    Report(RejectedConnection),
     /// Resolve these urls, and store the results in the [`PeerAddresses`].
     LookUp(Vec<(Pid, Endpoint)>),
 }
 
 /// An authenticated connection.
-struct Established {
+struct EstablishedConnection {
     tls: ServerConnection,
     deframer: Deframer,
     peer: PeerIdentity,
@@ -96,7 +96,7 @@ struct Established {
     is_readable: bool,
 }
 
-impl<Id: Copy + Ord> Acceptor<Id> {
+impl<Id: Copy + Ord> TlsAcceptor<Id> {
     /// Creates an acceptor that allows frame bodies of up to `max_body` bytes.
     pub(crate) fn new(
         keys: Arc<Keyring>,
@@ -126,8 +126,9 @@ impl<Id: Copy + Ord> Acceptor<Id> {
     /// progress, an older unauthenticated connection is closed.
     pub(crate) fn handle_connected(&mut self, id: Id, address: Option<IpAddr>, now: Instant) {
         let is_peer = address.is_some_and(|address| self.addresses.contains(address, &self.keys));
-        let origin = if is_peer { Origin::PeerAddress } else { Origin::Elsewhere };
-        self.admission.insert(id, Source { origin, address }, now);
+        let origin =
+            if is_peer { ConnectionOrigin::PeerAddress } else { ConnectionOrigin::Elsewhere };
+        self.admission.insert(id, ConnectionSource { origin, address }, now);
         if address.is_some() && !is_peer {
             // The address is unknown, but a peer may have moved to it. Resolve the peers' urls
             // again, so that the next connection from such a peer is recognized and gets priority.
@@ -196,9 +197,11 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         let address = connection.address;
         let decrypted = decrypt(&mut connection.tls, bytes, |plaintext| {
             connection.deframer.push(plaintext, |header, body| {
-                let received =
-                    Received { frame: wire::decode(header, body), authenticated: Some(peer.pid) };
-                self.frames.push_back(Decrypted { peer, received, address });
+                let received = ReceivedFrame {
+                    frame: wire::decode(header, body),
+                    authenticated: Some(peer.pid),
+                };
+                self.frames.push_back(DecryptedFrame { peer, received, address });
             })
         });
         if decrypted.is_err() {
@@ -241,20 +244,20 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         Some(due.max(self.opens_at))
     }
 
-    pub(crate) fn poll_action(&mut self) -> Option<Action<Id>> {
+    pub(crate) fn poll_action(&mut self) -> Option<AcceptorAction<Id>> {
         self.actions.pop_front()
     }
 
     /// Returns the next frame, and the address from which it came.
-    pub(crate) fn poll_frame(&mut self) -> Option<(Received, Option<IpAddr>)> {
-        let Decrypted { received, address, .. } = self.frames.pop_front()?;
+    pub(crate) fn poll_frame(&mut self) -> Option<(ReceivedFrame, Option<IpAddr>)> {
+        let DecryptedFrame { received, address, .. } = self.frames.pop_front()?;
         Some((received, address))
     }
 
     fn request_lookup(&mut self, now: Instant) {
         if now >= self.next_lookup {
             self.next_lookup = now + LOOKUP_INTERVAL;
-            self.actions.push_back(Action::LookUp(self.addresses.urls(&self.keys)));
+            self.actions.push_back(AcceptorAction::LookUp(self.addresses.urls(&self.keys)));
         }
     }
 
@@ -262,7 +265,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         let Some(source) = self.admission.source(id) else { return };
         let mut handshake = match self.handshakes.remove(&id) {
             Some(begun) => begun,
-            None => match Handshake::new(&self.keys) {
+            None => match PendingHandshake::new(&self.keys) {
                 Ok(handshake) => Box::new(handshake),
                 Err(_) => return self.reject(id, Rejection::Handshake),
             },
@@ -270,7 +273,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         let mut reply = Vec::new();
         let peer = handshake.handle_bytes(bytes, &self.keys, &mut reply);
         if !reply.is_empty() {
-            self.actions.push_back(Action::Send(id, reply));
+            self.actions.push_back(AcceptorAction::Send(id, reply));
         }
         match peer {
             Ok(None) => {
@@ -280,7 +283,7 @@ impl<Id: Copy + Ord> Acceptor<Id> {
                 self.admission.remove(id);
                 self.addresses.set_authenticated(peer.pid, source.address);
                 self.free_slot_for(peer.pid);
-                let connection = Established {
+                let connection = EstablishedConnection {
                     tls: handshake.into_connection(),
                     deframer: Deframer::new(self.max_body),
                     peer,
@@ -312,11 +315,11 @@ impl<Id: Copy + Ord> Acceptor<Id> {
             None => self.admission.source(id).and_then(|source| source.address),
         };
         self.close(id);
-        self.actions.push_back(Action::Report(Rejected { reason, address }));
+        self.actions.push_back(AcceptorAction::Report(RejectedConnection { reason, address }));
     }
 
     fn close(&mut self, id: Id) {
         self.handle_lost(id);
-        self.actions.push_back(Action::Close(id));
+        self.actions.push_back(AcceptorAction::Close(id));
     }
 }

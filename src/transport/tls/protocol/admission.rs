@@ -1,7 +1,7 @@
 //! Protects the server against floods of unauthenticated connections. This module decides which of
 //! these connections are kept open, and when each may use CPU time for its handshake.
 //!
-//! There are two pools, one for each [`Origin`]: connections from known addresses of peers, and
+//! There are two pools, one for each [`ConnectionOrigin`]: connections from known addresses of peers, and
 //! connections from elsewhere. Each pool has its own connection limit and its own CPU time budget,
 //! so a flood from elsewhere cannot evict or starve a handshake from a peer's address.
 //!
@@ -28,12 +28,12 @@ const LONGEST_SLICE: Duration = Duration::from_millis(5);
 
 /// Whether a connection comes from a known IP address of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(super) enum ConnectionOrigin {
     PeerAddress,
     Elsewhere,
 }
 
-impl Origin {
+impl ConnectionOrigin {
     /// Returns the wall-clock time over which `slice` of CPU time must be spread to stay within
     /// this origin's share of the input thread's time. The share is a quarter for handshakes from
     /// the peers' addresses, and a tenth for handshakes from elsewhere.
@@ -46,8 +46,8 @@ impl Origin {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Source {
-    pub(super) origin: Origin,
+pub(super) struct ConnectionSource {
+    pub(super) origin: ConnectionOrigin,
     /// The IP address from which the connection comes, or `None` for a Unix socket.
     pub(super) address: Option<IpAddr>,
 }
@@ -57,7 +57,7 @@ pub(super) struct Source {
 #[must_use = "its time counts only when it is ended"]
 pub(crate) struct TimeSlice<Id> {
     pub(crate) id: Id,
-    origin: Origin,
+    origin: ConnectionOrigin,
     began: Instant,
 }
 
@@ -66,21 +66,25 @@ pub(crate) struct TimeSlice<Id> {
 pub(super) struct PendingConnections<Id> {
     /// Where each connection comes from. The source's `origin` selects the pool that holds the
     /// connection, and its IP address selects the queue within that pool.
-    sources: BTreeMap<Id, Source>,
-    peer_addresses: Pool<Id>,
-    elsewhere: Pool<Id>,
+    sources: BTreeMap<Id, ConnectionSource>,
+    peer_addresses: HandshakePool<Id>,
+    elsewhere: HandshakePool<Id>,
 }
 
 impl<Id: Copy + Ord> PendingConnections<Id> {
     pub(super) fn new(now: Instant) -> Self {
-        Self { sources: BTreeMap::new(), peer_addresses: Pool::new(now), elsewhere: Pool::new(now) }
+        Self {
+            sources: BTreeMap::new(),
+            peer_addresses: HandshakePool::new(now),
+            elsewhere: HandshakePool::new(now),
+        }
     }
 
     /// Adds a connection without checking the limit on unauthenticated connections. To enforce the
     /// limit, the caller must then close the connections that [`surplus`](Self::surplus) returns.
-    pub(super) fn insert(&mut self, id: Id, source: Source, now: Instant) {
+    pub(super) fn insert(&mut self, id: Id, source: ConnectionSource, now: Instant) {
         self.sources.insert(id, source);
-        let slot = Slot { id, deadline: now + ACCEPT_TIMEOUT, is_readable: false };
+        let slot = HandshakeSlot { id, deadline: now + ACCEPT_TIMEOUT, is_readable: false };
         self.pool(source.origin).insert(source.address, slot);
     }
 
@@ -90,13 +94,13 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         }
     }
 
-    pub(super) fn source(&self, id: Id) -> Option<Source> {
+    pub(super) fn source(&self, id: Id) -> Option<ConnectionSource> {
         self.sources.get(&id).copied()
     }
 
     /// Returns the connection to evict if the pool for `origin` holds more than `slots`
     /// connections.
-    pub(super) fn surplus(&mut self, origin: Origin, slots: usize) -> Option<Id> {
+    pub(super) fn surplus(&mut self, origin: ConnectionOrigin, slots: usize) -> Option<Id> {
         self.pool(origin).surplus(slots)
     }
 
@@ -114,7 +118,7 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
     }
 
     pub(super) fn poll_slice(&mut self, now: Instant) -> Option<TimeSlice<Id>> {
-        for origin in [Origin::PeerAddress, Origin::Elsewhere] {
+        for origin in [ConnectionOrigin::PeerAddress, ConnectionOrigin::Elsewhere] {
             if let Some(id) = self.pool(origin).take_readable(now) {
                 return Some(TimeSlice { id, origin, began: now });
             }
@@ -136,19 +140,19 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         due.into_iter().flatten().min()
     }
 
-    fn pool(&mut self, origin: Origin) -> &mut Pool<Id> {
+    fn pool(&mut self, origin: ConnectionOrigin) -> &mut HandshakePool<Id> {
         match origin {
-            Origin::PeerAddress => &mut self.peer_addresses,
-            Origin::Elsewhere => &mut self.elsewhere,
+            ConnectionOrigin::PeerAddress => &mut self.peer_addresses,
+            ConnectionOrigin::Elsewhere => &mut self.elsewhere,
         }
     }
 }
 
-/// The unauthenticated connections of one [`Origin`]: either those from the peers' addresses, or
+/// The unauthenticated connections of one [`ConnectionOrigin`]: either those from the peers' addresses, or
 /// all others. They share a connection limit and a CPU time budget.
-struct Pool<Id> {
+struct HandshakePool<Id> {
     /// The connections of each address, the oldest first. No queue is empty.
-    queues: BTreeMap<Option<IpAddr>, VecDeque<Slot<Id>>>,
+    queues: BTreeMap<Option<IpAddr>, VecDeque<HandshakeSlot<Id>>>,
     /// The number of connections in all queues.
     len: usize,
     /// Limits this pool's share of the input thread's time. With a share of a tenth, for example, a
@@ -157,18 +161,18 @@ struct Pool<Id> {
     paid_until: Instant,
 }
 
-struct Slot<Id> {
+struct HandshakeSlot<Id> {
     id: Id,
     deadline: Instant,
     is_readable: bool,
 }
 
-impl<Id: Copy + Ord> Pool<Id> {
+impl<Id: Copy + Ord> HandshakePool<Id> {
     fn new(now: Instant) -> Self {
         Self { queues: BTreeMap::new(), len: 0, paid_until: now }
     }
 
-    fn insert(&mut self, address: Option<IpAddr>, slot: Slot<Id>) {
+    fn insert(&mut self, address: Option<IpAddr>, slot: HandshakeSlot<Id>) {
         self.queues.entry(address).or_default().push_back(slot);
         self.len += 1;
     }
@@ -184,7 +188,7 @@ impl<Id: Copy + Ord> Pool<Id> {
     }
 
     /// Returns the oldest connection of each address.
-    fn oldest(&self) -> impl Iterator<Item = &Slot<Id>> {
+    fn oldest(&self) -> impl Iterator<Item = &HandshakeSlot<Id>> {
         self.queues.values().filter_map(VecDeque::front)
     }
 
@@ -194,7 +198,7 @@ impl<Id: Copy + Ord> Pool<Id> {
         if self.len <= slots {
             return None;
         }
-        let rank = |queue: &&VecDeque<Slot<Id>>| (Reverse(queue.len()), queue[0].deadline);
+        let rank = |queue: &&VecDeque<HandshakeSlot<Id>>| (Reverse(queue.len()), queue[0].deadline);
         let longest = self.queues.values().min_by_key(rank)?;
         Some(longest[0].id)
     }

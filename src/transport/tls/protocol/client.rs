@@ -16,7 +16,7 @@ use crate::link::wire;
 use crate::stats::{ConnectionFailure, KeyMismatch};
 
 /// Authenticates one peer, and encrypts the frames for it.
-pub(crate) struct Client {
+pub(crate) struct TlsClient {
     tls: ClientConnection,
     own_key: PublicKey,
     peer: Pid,
@@ -26,7 +26,7 @@ pub(crate) struct Client {
     first_byte: Option<u8>,
 }
 
-impl Client {
+impl TlsClient {
     /// Starts a handshake with the peer at `url`. The caller gets the first bytes to send from
     /// [`take_output`](Self::take_output).
     pub(crate) fn new(keys: &Arc<Keyring>, peer: Pid, url: &Endpoint) -> io::Result<Self> {

@@ -51,7 +51,10 @@ pub(super) fn client(keys: &Arc<Keyring>, peer: Pid) -> Result<ClientConfig, Err
     let mut config = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(OnePeer { keys: Arc::clone(keys), peer }))
+        .with_custom_certificate_verifier(Arc::new(OnePeerVerifier {
+            keys: Arc::clone(keys),
+            peer,
+        }))
         .with_client_cert_resolver(Arc::new(own));
     config.resumption = Resumption::disabled();
     Ok(config)
@@ -62,7 +65,7 @@ pub(super) fn server(keys: &Arc<Keyring>) -> Result<ServerConfig, Error> {
     let own = AlwaysResolvesServerRawPublicKeys::new(keys.secret.certified());
     let mut config = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER))
         .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(Arc::new(AnyPeer(Arc::clone(keys))))
+        .with_client_cert_verifier(Arc::new(AnyPeerVerifier(Arc::clone(keys))))
         .with_cert_resolver(Arc::new(own));
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -104,12 +107,12 @@ macro_rules! verify_ed25519_signatures {
 
 /// The verifier for outgoing connections. It accepts only a key that belongs to `peer`.
 #[derive(Debug)]
-struct OnePeer {
+struct OnePeerVerifier {
     keys: Arc<Keyring>,
     peer: Pid,
 }
 
-impl ServerCertVerifier for OnePeer {
+impl ServerCertVerifier for OnePeerVerifier {
     fn verify_server_cert(
         &self,
         key: &CertificateDer<'_>,
@@ -131,9 +134,9 @@ impl ServerCertVerifier for OnePeer {
 
 /// The verifier for incoming connections. It accepts the key of any peer in the keyring.
 #[derive(Debug)]
-struct AnyPeer(Arc<Keyring>);
+struct AnyPeerVerifier(Arc<Keyring>);
 
-impl ClientCertVerifier for AnyPeer {
+impl ClientCertVerifier for AnyPeerVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }

@@ -15,7 +15,7 @@ use crate::rejection::Rejection;
 const MAX_BYTES: usize = 16 * 1024;
 
 /// A connection whose client is not authenticated yet.
-pub(super) struct Handshake {
+pub(super) struct PendingHandshake {
     tls: ServerConnection,
     received_bytes: usize,
 }
@@ -33,7 +33,7 @@ impl PeerIdentity {
     }
 }
 
-impl Handshake {
+impl PendingHandshake {
     pub(super) fn new(keys: &Arc<Keyring>) -> Result<Self, Error> {
         let tls = ServerConnection::new(Arc::new(config::server(keys)?))?;
         Ok(Self { tls, received_bytes: 0 })

@@ -15,10 +15,10 @@ use crate::sync::Mutex;
 /// All clones share the same map. Background threads resolve the peers' urls and store the results
 /// here, so that the input thread never waits for DNS.
 #[derive(Clone, Default)]
-pub(crate) struct PeerAddresses(Arc<Mutex<BTreeMap<Pid, Addresses>>>);
+pub(crate) struct PeerAddresses(Arc<Mutex<BTreeMap<Pid, KnownAddresses>>>);
 
 #[derive(Default)]
-struct Addresses {
+struct KnownAddresses {
     url: Option<Endpoint>,
     /// The addresses to which `url` last resolved.
     resolved: Vec<IpAddr>,

@@ -50,7 +50,7 @@ fn frame(client: &mut ClientConnection, len: usize) -> Vec<u8> {
 }
 
 struct Bench {
-    acceptor: Acceptor<usize>,
+    acceptor: TlsAcceptor<usize>,
     addresses: PeerAddresses,
     server_key: SecretKey,
     client_key: SecretKey,
@@ -68,7 +68,7 @@ impl Bench {
         let addresses = PeerAddresses::default();
         let now = Instant::now();
         Self {
-            acceptor: Acceptor::new(keys, addresses.clone(), MAX_BODY, SPARE_SLOTS, now),
+            acceptor: TlsAcceptor::new(keys, addresses.clone(), MAX_BODY, SPARE_SLOTS, now),
             addresses,
             server_key,
             client_key,
@@ -121,10 +121,12 @@ impl Bench {
         let mut reply = Vec::new();
         while let Some(action) = self.acceptor.poll_action() {
             match action {
-                Action::Send(_, bytes) => reply.extend(bytes),
-                Action::Close(id) => self.closed.push(id),
-                Action::Report(rejected) => self.reasons.push(rejected.reason),
-                Action::LookUp(urls) => self.looked_up.extend(urls.iter().map(|(peer, _)| peer)),
+                AcceptorAction::Send(_, bytes) => reply.extend(bytes),
+                AcceptorAction::Close(id) => self.closed.push(id),
+                AcceptorAction::Report(rejected) => self.reasons.push(rejected.reason),
+                AcceptorAction::LookUp(urls) => {
+                    self.looked_up.extend(urls.iter().map(|(peer, _)| peer))
+                }
             }
         }
         reply
@@ -158,7 +160,7 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
     let mut bench = Bench::new();
     let unlisted = keyring(&new_key(), SERVER, &bench.server_key);
     for (id, keys, is_listed) in [(0, bench.client_keys(), true), (1, unlisted, false)] {
-        let mut client = Client::new(&keys, SERVER, &Endpoint::parse(URL)).unwrap();
+        let mut client = TlsClient::new(&keys, SERVER, &Endpoint::parse(URL)).unwrap();
         bench.acceptor.handle_connected(id, None, bench.now);
         let reply = bench.send(id, &client.take_output().unwrap());
         client.handle_bytes(&reply).unwrap();
@@ -186,7 +188,7 @@ fn a_client_sends_a_server_name_if_the_url_has_a_host_name() {
         ("ipc:///run/db:1", None),
     ] {
         let hello =
-            Client::new(&keys, SERVER, &Endpoint::parse(url)).unwrap().take_output().unwrap();
+            TlsClient::new(&keys, SERVER, &Endpoint::parse(url)).unwrap().take_output().unwrap();
         let mut proxy = rustls::server::Acceptor::default();
         proxy.read_tls(&mut &hello[..]).unwrap();
         let accepted = proxy.accept().unwrap().unwrap();
@@ -202,12 +204,12 @@ fn an_unauthenticated_alert_blames_no_key() {
     bench.send(0, &ACCESS_DENIED);
     assert_eq!(bench.reasons, [Rejection::Handshake]);
 
-    let mut client = Client::new(&bench.client_keys(), SERVER, &Endpoint::parse(URL)).unwrap();
+    let mut client = TlsClient::new(&bench.client_keys(), SERVER, &Endpoint::parse(URL)).unwrap();
     let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
     assert_eq!(client.mismatch(&error), None);
 
     // An attacker on the path inserts the alert after the server proves its identity.
-    let mut client = Client::new(&bench.client_keys(), SERVER, &Endpoint::parse(URL)).unwrap();
+    let mut client = TlsClient::new(&bench.client_keys(), SERVER, &Endpoint::parse(URL)).unwrap();
     bench.acceptor.handle_connected(1, None, bench.now);
     let reply = bench.send(1, &client.take_output().unwrap());
     client.handle_bytes(&reply).unwrap();
@@ -236,7 +238,7 @@ fn a_server_needs_the_secret_key_of_the_expected_peer() {
         config.cert_resolver = Arc::new(AlwaysResolvesServerRawPublicKeys::new(presented));
         let mut server = ServerConnection::new(Arc::new(config)).unwrap();
         let mut client =
-            Client::new(&bench.client_keys(), expected, &Endpoint::parse(URL)).unwrap();
+            TlsClient::new(&bench.client_keys(), expected, &Endpoint::parse(URL)).unwrap();
         decrypt(&mut server, &client.take_output().unwrap(), |_| Ok(())).unwrap();
         client.handle_bytes(&take_output(&mut server).unwrap()).is_ok()
     };

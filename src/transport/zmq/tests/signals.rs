@@ -16,13 +16,14 @@ fn an_interrupted_socket_binds_connects_and_releases_its_address() {
         let address = harness::free_address();
         let url = format!("tcp://{address}");
         for _ in 0..50 {
-            // Keep the context alive, so that only the inlet's `Drop` can release the address.
+            // Keep the context alive, so that only the frame receiver's `Drop` can release the address.
             // Terminating the context would release it too.
             let context = Arc::new(zmq::Context::new());
-            let inlet =
-                ZmqInlet::bind(Arc::clone(&context), PEER, &Endpoint::parse(&url), 1_000).unwrap();
+            let frame_receiver =
+                ZmqFrameReceiver::bind(Arc::clone(&context), PEER, &Endpoint::parse(&url), 1_000)
+                    .unwrap();
             assert_eq!(result(&url), Some(ConnectionEvent::Made));
-            drop(inlet);
+            drop(frame_receiver);
             assert!(TcpStream::connect(address).is_err());
         }
     });
@@ -33,7 +34,7 @@ fn an_interrupted_connection_does_not_look_lost() {
     with_system_faults(&["poll:EINTR:50"], || {
         let mut pair = Pair::connect();
         for second in 0..100 {
-            assert_eq!(pair.outlet.poll(at(1_000 * second)), None);
+            assert_eq!(pair.frame_sender.poll(at(1_000 * second)), None);
         }
     });
 }
@@ -42,12 +43,12 @@ fn an_interrupted_connection_does_not_look_lost() {
 /// millisecond. The test therefore also delays `poll`, so that an interruption can fall between a
 /// frame's header and its body.
 #[test]
-fn interrupted_frames_arrive_whole_and_wake_the_inlet() {
+fn interrupted_frames_arrive_whole_and_wake_the_frame_receiver() {
     with_system_faults(&["poll:delay:30", "poll:EINTR:30"], || {
         let mut pair = Pair::connect();
         for _ in 0..100 {
             for bytes in [10, 500] {
-                pair.outlet.send(frame(bytes)).unwrap();
+                pair.frame_sender.send(frame(bytes)).unwrap();
                 assert_eq!(pair.receive(), frame(bytes));
             }
         }
@@ -63,10 +64,13 @@ fn a_handshake_times_out_although_every_wait_is_interrupted() {
         // listens at the address. That read must time out too.
         for has_alternatives in [false, true] {
             let url = format!("tcp://{address}");
-            let candidate =
-                Candidate { address: address.into(), url: Endpoint::parse(&url), has_alternatives };
+            let candidate = CandidateAddress {
+                address: address.into(),
+                url: Endpoint::parse(&url),
+                has_alternatives,
+            };
             let socket = TcpStream::connect(address).unwrap().into();
-            let opener = ZmqOpener { peer: PEER, context: Arc::default(), max_held: 0 };
+            let opener = ZmqOpener { peer: PEER, context: Arc::default(), max_queued_bytes: 0 };
             let open = move || opener.open(socket, &candidate, None, ms(50)).err();
             let error = within_bound("the handshake times out", open).unwrap();
             assert_eq!(error.cause, ConnectionFailure::Unanswered);

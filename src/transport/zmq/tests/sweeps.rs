@@ -1,4 +1,4 @@
-//! An inlet closes all its connections if far too many are open.
+//! A frame receiver closes all its connections if far too many are open.
 
 use std::io::{ErrorKind, Read};
 use std::os::unix::net::UnixStream;
@@ -6,9 +6,9 @@ use std::os::unix::net::UnixStream;
 use super::*;
 use crate::transport::zmq::inlet::SPARE_CONNECTIONS;
 
-/// An inlet without peers, so that it tolerates exactly `SPARE_CONNECTIONS`.
+/// A frame receiver without peers, so that it tolerates exactly `SPARE_CONNECTIONS`.
 struct Bench {
-    inlet: ZmqInlet,
+    frame_receiver: ZmqFrameReceiver,
     folder: TempDir,
 }
 
@@ -17,8 +17,8 @@ impl Bench {
         harness::raise_open_file_limit();
         let folder = tempfile::tempdir().unwrap();
         let url = Endpoint::parse(&format!("ipc://{}/server", folder.path().display()));
-        let inlet = ZmqInlet::bind(Arc::default(), PEER, &url, MAX_BODY).unwrap();
-        Self { inlet, folder }
+        let frame_receiver = ZmqFrameReceiver::bind(Arc::default(), PEER, &url, MAX_BODY).unwrap();
+        Self { frame_receiver, folder }
     }
 
     /// Opens connections that complete libzmq's handshake and then stay idle, like those that a
@@ -38,10 +38,10 @@ impl Bench {
 
     /// Does what the input thread does in one iteration of its loop.
     fn turn(&mut self, now: Time) {
-        self.inlet.rearm().unwrap();
-        assert_eq!(self.inlet.poll_rejection(), None);
-        self.inlet.limit_connections(0, now).unwrap();
-        assert!(self.inlet.receive().unwrap().is_none());
+        self.frame_receiver.rearm().unwrap();
+        assert_eq!(self.frame_receiver.poll_rejection(), None);
+        self.frame_receiver.limit_connections(0, now).unwrap();
+        assert!(self.frame_receiver.receive().unwrap().is_none());
     }
 
     /// Checks that a turn closes none of `connections`. libzmq closes connections in the

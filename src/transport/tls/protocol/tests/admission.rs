@@ -164,7 +164,7 @@ fn a_server_that_starts_without_peers_waits_for_their_keys() {
     let start_alone = |bench: &mut Bench| {
         let keys = Arc::new(Keyring { secret: bench.server_key.clone(), peers: [].into() });
         let addresses = PeerAddresses::default();
-        bench.acceptor = Acceptor::new(keys, addresses, MAX_BODY, SPARE_SLOTS, bench.now);
+        bench.acceptor = TlsAcceptor::new(keys, addresses, MAX_BODY, SPARE_SLOTS, bench.now);
         bench.arrive(PEER, PEER_ADDRESS);
         assert_eq!(bench.take_slice(STEP), None);
     };
