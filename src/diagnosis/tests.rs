@@ -24,7 +24,7 @@ fn check(
 ) {
     let mut observations = Observations::new();
     observations.set_url(&Endpoint::parse(url));
-    observations.note_attempt(attempt, None, at(1));
+    observations.handle_connect_outcome(attempt, None, at(1));
     for condition in conditions {
         let text = observations.diagnose(PEER, *condition, None, at(1)).to_string();
         assert!(text.ends_with(end), "{text:?} does not end with {end:?}");

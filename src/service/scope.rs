@@ -149,7 +149,7 @@ impl<'scope> Scope<'scope, '_> {
     #[track_caller]
     pub fn serve(self, handler: impl FnMut(Envelope) -> Result<(), BoxError>) {
         serving::run(self.shared, Task::of_caller(TaskKind::Handler), handler);
-        self.shared.note_served();
+        self.shared.handle_serve_returned();
     }
 
     /// Works like [`serve`](Self::serve), but on this many threads, of which the calling thread is
@@ -172,7 +172,7 @@ impl<'scope> Scope<'scope, '_> {
             }
             serve();
         });
-        self.shared.note_served();
+        self.shared.handle_serve_returned();
     }
 
     /// Calls `work` on a new thread. Its error or panic stops the service, and `Ok` only ends the

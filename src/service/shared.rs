@@ -108,7 +108,7 @@ impl SharedServiceState {
     }
 
     /// Records that a `serve` has returned on this thread.
-    pub(super) fn note_served(&self) {
+    pub(super) fn handle_serve_returned(&self) {
         if thread::current().id() == self.closure_thread {
             self.closure_has_served.open();
         }

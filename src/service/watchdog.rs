@@ -8,8 +8,8 @@
 //! |---|---|
 //! | the application's code, its calls, and a peer that is running | never |
 //! | a peer that is stopping too, since two stops can block each other | [`SLOW_PEER_TIMEOUT`] |
-//! | a peer that is away, or the goodbyes and optional messages | [`TROUBLE_TIMEOUT`] |
-//! | after a failure, the application's code | [`TROUBLE_TIMEOUT`] |
+//! | a peer that is away, or the goodbyes and optional messages | [`NO_PROGRESS_TIMEOUT`] |
+//! | after a failure, the application's code | [`NO_PROGRESS_TIMEOUT`] |
 //! | after a failure, any peer that is up | [`SLOW_PEER_TIMEOUT`] |
 //!
 //! If the stop waits for several peers, the longest of their times applies. *Progress* is a handled
@@ -22,7 +22,7 @@ use crate::id::Pid;
 use crate::threads::drain::{BlockingPeer, TIME_TO_RETURN};
 
 /// A stop that waits for nothing but a dead peer thus ends before Docker's default of 10 s.
-pub(crate) const TROUBLE_TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const NO_PROGRESS_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A healthy peer can take nothing for long, for example while it saves its state in its own stop.
 pub(super) const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -83,7 +83,7 @@ pub(crate) enum GiveUpCause {
 impl fmt::Display for GiveUpCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let slow = SLOW_PEER_TIMEOUT.as_secs();
-        let trouble = TROUBLE_TIMEOUT.as_secs();
+        let no_progress = NO_PROGRESS_TIMEOUT.as_secs();
         match self {
             Self::FixedTimeout => f.write_str("the `stop_timeout` is over"),
             Self::StoppingPeer(peer) => {
@@ -91,11 +91,11 @@ impl fmt::Display for GiveUpCause {
             }
             Self::AwayPeer(peer) => write!(
                 f,
-                "after {trouble} s, peer {peer} is still away, or has been back for less than {} s",
+                "after {no_progress} s, peer {peer} is still away, or has been back for less than {} s",
                 TIME_TO_RETURN.as_secs()
             ),
             Self::Goodbyes => {
-                write!(f, "only goodbyes and optional messages were left after {trouble} s")
+                write!(f, "only goodbyes and optional messages were left after {no_progress} s")
             }
             Self::CodeAfterFailure(time) => {
                 write!(f, "the service has failed, and handled no message for {} s", time.as_secs())
@@ -116,7 +116,7 @@ pub(crate) struct Watchdog {
     unhandled: usize,
     progressed_at: Duration,
     /// The time since then, without the waits for a peer that is up.
-    troubled_for: Duration,
+    stalled_for: Duration,
     has_reported_slow_peer: bool,
     gave_up_at: Option<Duration>,
     /// The last time since then at which the application had a reason to go on.
@@ -161,7 +161,7 @@ impl Watchdog {
         let deciding = deciding_peer(application, blocking_peers);
         self.measure(step, application, deciding);
         let never = None;
-        let after_8_s = |cause| (self.troubled_for >= TROUBLE_TIMEOUT).then_some(cause);
+        let after_8_s = |cause| (self.stalled_for >= NO_PROGRESS_TIMEOUT).then_some(cause);
         let after_60_s =
             |cause| (self.now >= self.progressed_at + SLOW_PEER_TIMEOUT).then_some(cause);
 
@@ -178,7 +178,7 @@ impl Watchdog {
             None if application.has_ended => after_8_s(GiveUpCause::Goodbyes),
 
             // The service has failed.
-            None => after_8_s(GiveUpCause::CodeAfterFailure(TROUBLE_TIMEOUT)),
+            None => after_8_s(GiveUpCause::CodeAfterFailure(NO_PROGRESS_TIMEOUT)),
             Some(blocking_peer) if blocking_peer.lasted >= SLOW_PEER_TIMEOUT => {
                 after_60_s(GiveUpCause::PeerAfterFailure(blocking_peer.pid))
             }
@@ -199,13 +199,13 @@ impl Watchdog {
                 self.measure_peer(application, blocking_peer)
             }
             None if !application.has_failed && !application.has_ended => {
-                self.note_progress(self.now)
+                self.record_progress(self.now)
             }
-            _ => self.troubled_for += step,
+            _ => self.stalled_for += step,
         }
         if application.unhandled < self.unhandled {
             self.unhandled = application.unhandled;
-            self.note_progress(self.now);
+            self.record_progress(self.now);
         }
     }
 
@@ -215,7 +215,7 @@ impl Watchdog {
         let began_at = self.now.saturating_sub(blocking_peer.lasted);
         let counts = !application.has_failed || application.is_handling || application.has_ended;
         if counts && began_at > self.progressed_at {
-            self.note_progress(began_at);
+            self.record_progress(began_at);
         }
         // The minute begins only when this peer stops, or the service fails.
         if blocking_peer.is_running() && !application.has_failed {
@@ -223,9 +223,9 @@ impl Watchdog {
         }
     }
 
-    fn note_progress(&mut self, at: Duration) {
+    fn record_progress(&mut self, at: Duration) {
         self.progressed_at = at;
-        self.troubled_for = Duration::ZERO;
+        self.stalled_for = Duration::ZERO;
     }
 
     /// Returns the first running peer that holds up a stop without a limit for long.
@@ -253,7 +253,7 @@ impl Watchdog {
         let may_save = application.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
         // A handler that has kept failing is likely to return, as from a timeout of its
         // database. An exit would lose the messages that the error of `run` can hand over.
-        let may_fail = application.unhandled > 0 && self.now < gave_up_at + TROUBLE_TIMEOUT;
+        let may_fail = application.unhandled > 0 && self.now < gave_up_at + NO_PROGRESS_TIMEOUT;
         let is_busy = application.is_saving && may_save || application.is_handling && may_fail;
         if is_busy && self.fixed_timeout.is_none() {
             self.busy_at = self.now;

@@ -64,14 +64,14 @@ impl AskerTracker {
     }
 
     /// Records the process of a peer that has come up, and the largest message that it accepts.
-    pub(crate) fn note_up(&self, peer: Pid, incarnation: Incarnation, max_message: u32) {
+    pub(crate) fn handle_peer_up(&self, peer: Pid, incarnation: Incarnation, max_message: u32) {
         if let Some(process) = self.askers.lock().get_mut(&peer) {
             *process = Some(AskingProcess { incarnation, max_message, has_ended: false });
         }
     }
 
     /// Records that the peer's latest process has stopped or finished.
-    pub(crate) fn note_ended(&self, peer: Pid) {
+    pub(crate) fn handle_peer_ended(&self, peer: Pid) {
         if let Some(Some(process)) = self.askers.lock().get_mut(&peer) {
             process.has_ended = true;
         }
@@ -159,7 +159,7 @@ mod tests {
     fn asker_tracker(clock: &VirtualClock) -> Arc<AskerTracker> {
         let asker_tracker =
             AskerTracker::new(&[PEER], 1_000, Arc::new(clock.clone()), Arc::default());
-        asker_tracker.note_up(PEER, FIRST, 1_000);
+        asker_tracker.handle_peer_up(PEER, FIRST, 1_000);
         asker_tracker
     }
 
@@ -201,11 +201,11 @@ mod tests {
     #[test]
     fn a_question_of_a_process_that_has_ended_is_not_awaited() {
         let asker_tracker = asker_tracker(&VirtualClock::new(at(0)));
-        asker_tracker.note_ended(PEER);
+        asker_tracker.handle_peer_ended(PEER);
         assert!(!asker_tracker.is_awaited(&received_question()));
 
         let incarnation = Incarnation::of(process(2));
-        asker_tracker.note_up(PEER, incarnation, 1_000);
+        asker_tracker.handle_peer_up(PEER, incarnation, 1_000);
         assert!(asker_tracker.is_awaited(&Envelope { incarnation, ..received_question() }));
     }
 
@@ -214,7 +214,7 @@ mod tests {
         let asker_tracker = asker_tracker(&VirtualClock::new(at(0)));
         let question = received_question();
         assert!(asker_tracker.is_awaited(&question));
-        asker_tracker.note_up(PEER, Incarnation::of(process(2)), 1_000);
+        asker_tracker.handle_peer_up(PEER, Incarnation::of(process(2)), 1_000);
         assert!(!asker_tracker.is_awaited(&question));
         assert!(asker_tracker.is_awaited(&Envelope { role: EnvelopeRole::MESSAGE, ..question }));
     }

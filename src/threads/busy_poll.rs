@@ -66,7 +66,7 @@ impl BusyPoller {
     }
 
     /// Records that the thread has found work.
-    pub(crate) fn on_work(&mut self, now: Time) {
+    pub(crate) fn handle_work(&mut self, now: Time) {
         if let Some(since) = self.since.take() {
             self.was_wait_short = now - since < LONG_WAIT;
             self.end_poll(now - since, now);
@@ -135,7 +135,7 @@ mod tests {
             if polled < awake {
                 self.now = self.now.max(began + asleep);
             }
-            self.poller.on_work(self.now);
+            self.poller.handle_work(self.now);
             polled
         }
 

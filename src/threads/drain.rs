@@ -102,8 +102,8 @@ impl DrainDeadlines {
 
     /// Postpones the drain's deadlines by the length of a suspension of this process, because the
     /// application could not handle its inbox during that time.
-    pub(super) fn handle_pause(&mut self, pause: Duration) {
-        self.times_out_at += pause;
-        self.lingers_until += pause;
+    pub(super) fn handle_suspension(&mut self, suspension: Duration) {
+        self.times_out_at += suspension;
+        self.lingers_until += suspension;
     }
 }

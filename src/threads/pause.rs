@@ -2,7 +2,7 @@
 //! because of Ctrl-Z or a frozen virtual machine.
 //!
 //! Healthy peers seem silent during a suspension, so the thread extends its timers afterwards,
-//! through the methods called `handle_pause`. If you add a timer that waits for a peer, give it
+//! through the methods called `handle_suspension`. If you add a timer that waits for a peer, give it
 //! such a method. Three kinds of times are not adjusted: the timeouts of `ask` and `flush`, because
 //! their callers expect to return on time, the times in the diagnosis of an outage, and the
 //! intervals of periodic work.
@@ -29,7 +29,7 @@ use crate::time::Time;
 /// threads therefore extend their timeouts by the length of the pause, to avoid declaring those
 /// peers down.
 #[derive(Debug)]
-pub(crate) struct PauseDetector {
+pub(crate) struct SuspensionDetector {
     /// The time at which the thread planned to run again, or `None` if it sleeps without a
     /// deadline.
     due: Option<Time>,
@@ -50,7 +50,7 @@ pub(crate) struct PauseDetector {
 /// throttling, which stops a process until Linux renews its CPU quota, every 100 ms.
 const MIN_LOST: Duration = Duration::from_millis(50);
 
-impl PauseDetector {
+impl SuspensionDetector {
     pub(crate) fn new(tolerance: Duration, now: Time) -> Self {
         Self { due: Some(now), tolerance, lost: Duration::ZERO, run_delay: None }
     }
@@ -71,17 +71,17 @@ impl PauseDetector {
     /// Records that the thread is running again, and compares `now` with the wake-up time that was
     /// passed to `sleep`. Returns the delay if it is long enough to count as a pause.
     pub(crate) fn wake(&mut self, now: Time) -> Option<Duration> {
-        let pause = now.duration_since(self.due.unwrap_or(now));
+        let suspension = now.duration_since(self.due.unwrap_or(now));
         self.due = Some(now);
         let waited = match &mut self.run_delay {
             Some(delay) => delay.growth(now),
             None => Duration::ZERO,
         };
-        let lost = pause.max(waited);
+        let lost = suspension.max(waited);
         if lost > MIN_LOST {
             self.lost += lost;
         }
-        (pause > self.tolerance).then_some(pause)
+        (suspension > self.tolerance).then_some(suspension)
     }
 
     /// Returns the total time that the thread has lost by waking up late or waiting for a
@@ -99,16 +99,16 @@ mod tests {
     use crate::tests::fixtures::{at, ms};
 
     #[test]
-    fn a_thread_without_a_deadline_does_not_pause() {
-        let mut detector = PauseDetector::new(ms(1_000), at(0));
+    fn a_thread_without_a_deadline_is_not_suspended() {
+        let mut detector = SuspensionDetector::new(ms(1_000), at(0));
         detector.sleep(None);
         assert_eq!(detector.wake(at(100_000)), None);
         assert_eq!(detector.lost(), ms(0));
     }
 
     #[test]
-    fn tolerated_pauses_add_up() {
-        let mut detector = PauseDetector::new(ms(1_000), at(0));
+    fn tolerated_delays_add_up() {
+        let mut detector = SuspensionDetector::new(ms(1_000), at(0));
         for now in [90, 110, 300] {
             assert_eq!(detector.wake(at(now)), None);
         }
@@ -125,7 +125,7 @@ mod tests {
         let write =
             |waited: Duration| fs::write(&file, format!("7 {} 3\n", waited.as_nanos())).unwrap();
         write(ms(1_000));
-        let mut detector = PauseDetector::new(ms(1_000), at(0));
+        let mut detector = SuspensionDetector::new(ms(1_000), at(0));
         detector.run_delay = RunDelay::open(&file, at(0));
         let mut wakes = |now, waited| {
             detector.sleep(Some(at(10_000)));
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn linux_reports_how_long_a_thread_has_waited() {
-        let mut detector = PauseDetector::new(ms(1_000), at(0));
+        let mut detector = SuspensionDetector::new(ms(1_000), at(0));
         detector.watch_this_thread(at(0));
         assert!(detector.run_delay.is_some());
     }

@@ -62,7 +62,7 @@ impl RejectionReporter {
         Self { events, counters, recent: Vec::new(), has_advised: false }
     }
 
-    pub(crate) fn note(&mut self, reason: Rejection, address: Option<IpAddr>) {
+    pub(crate) fn record(&mut self, reason: Rejection, address: Option<IpAddr>) {
         if reason == Rejection::PublicAddress && !self.has_advised {
             self.has_advised = true;
             trace::warn_loudly(PUBLIC_ADDRESS_ADVICE);
@@ -166,7 +166,7 @@ mod tests {
             events.try_iter().map(rejected).collect()
         };
         assert_eq!(rejections.poll_timeout(), None);
-        rejections.note(rejection(1), None);
+        rejections.record(rejection(1), None);
         assert_eq!(rejections.poll_timeout(), Some(Time::START));
         rejections.report(Time::START);
         assert_eq!(reported(), [(rejection(1), 1)]);
@@ -174,7 +174,7 @@ mod tests {
         // 2 to 16 are new, and are reported at once. 17 and 18 exceed `MAX_RECENT`, so they are
         // counted together as `Others`.
         for number in (1..=18).chain(1..=18) {
-            rejections.note(rejection(number), None);
+            rejections.record(rejection(number), None);
         }
         rejections.report(Time::START + INTERVAL / 2);
         let mut expected: Vec<_> = (2..=16).map(|number| (rejection(number), 2)).collect();
@@ -187,7 +187,7 @@ mod tests {
         assert_eq!(rejections.counters.snapshot(Time::START).rejections.total(), 37);
         // Old reasons make room for new ones.
         rejections.report(Time::START + INTERVAL * 10);
-        rejections.note(rejection(20), None);
+        rejections.record(rejection(20), None);
         rejections.report(Time::START + INTERVAL * 10);
         assert_eq!(reported(), [(rejection(20), 1)]);
     }
@@ -197,18 +197,18 @@ mod tests {
         let (mut rejections, events) = rejections();
         let mut reported = Vec::new();
         for second in 0..400 {
-            rejections.note(rejection(1), None);
+            rejections.record(rejection(1), None);
             rejections.report(Time::START + Duration::from_secs(second));
             reported.extend(events.try_iter().map(|_| second));
         }
         assert_eq!(reported, [0, 1, 3, 7, 15, 31, 63, 127, 191, 255, 319, 383]);
         // Another reason is reported at once.
-        rejections.note(rejection(2), None);
+        rejections.record(rejection(2), None);
         rejections.report(Time::START + Duration::from_secs(401));
         assert_eq!(events.try_iter().count(), 1);
         assert_eq!(rejections.poll_timeout(), Some(Time::START + Duration::from_secs(447)));
         rejections.report(Time::START + Duration::from_secs(447));
-        rejections.note(rejection(1), None);
+        rejections.record(rejection(1), None);
         rejections.report(Time::START + Duration::from_secs(447 + 129));
         assert_eq!(events.try_iter().count(), 2);
         assert_eq!(rejections.poll_timeout(), None);
@@ -219,7 +219,7 @@ mod tests {
         let (mut rejections, events) = rejections();
         let addresses = [None, Some(IpAddr::from([127, 0, 0, 1]))];
         for address in addresses {
-            rejections.note(rejection(1), address);
+            rejections.record(rejection(1), address);
         }
         rejections.report(Time::START);
         assert_eq!(events.len(), 2);

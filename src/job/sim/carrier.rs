@@ -72,7 +72,11 @@ impl RelayServer for SimulatedRelayServer {
 pub(super) fn diagnosis(peer: Pid, refused_for: Option<Duration>) -> Diagnosis {
     let mut observations = Observations::new();
     if refused_for.is_some() {
-        observations.note_attempt(Err(ConnectionFailure::Refused), refused_for, Time::START);
+        observations.handle_connect_outcome(
+            Err(ConnectionFailure::Refused),
+            refused_for,
+            Time::START,
+        );
     }
     observations.diagnose(peer, PeerCondition::Down, None, Time::START)
 }

@@ -307,11 +307,11 @@ impl Server {
 
     /// Postpones the server's timers by the length of a suspension, because a real server does not
     /// count that time towards its timeouts.
-    fn skip(&mut self, pause: Duration) {
-        self.stops_at = self.stops_at.map(|time| time + pause);
+    fn skip(&mut self, suspension: Duration) {
+        self.stops_at = self.stops_at.map(|time| time + suspension);
         for detector in &mut self.detectors {
-            detector.heard_at += pause;
-            detector.confirmed_at += pause;
+            detector.heard_at += suspension;
+            detector.confirmed_at += suspension;
             detector.refuses_since = None;
         }
     }

@@ -14,7 +14,7 @@ use crate::job::relay::JobRelay;
 use crate::job::sim::carrier::{ServerEnds, SimulatedRelayServer};
 use crate::job::sim::closure::{Closure, Message, State};
 use crate::job::sim::scenario::{
-    Fault, LONGEST_PAUSE, Reading, Scenario, TIMEOUT, includes, up_to,
+    Fault, LONGEST_SCHEDULING_DELAY, Reading, Scenario, TIMEOUT, includes, up_to,
 };
 use crate::job::status::{JobManifest, JobOutcome, ProcessView};
 use crate::time::Time;
@@ -26,7 +26,7 @@ pub(super) struct Process<'a> {
     pub(super) fault: Option<Fault>,
     pub(super) started_at: Time,
     clock: JobClock,
-    paused_until: Time,
+    descheduled_until: Time,
     pub(super) relay: JobRelay<SimulatedRelayServer>,
     /// When the relay's wait times out.
     wakes_at: Time,
@@ -75,7 +75,7 @@ impl<'a> Process<'a> {
             fault,
             started_at: now,
             clock: JobClock::default(),
-            paused_until: now,
+            descheduled_until: now,
             relay,
             wakes_at: now,
             beginning: ends.beginning,
@@ -108,11 +108,11 @@ impl<'a> Process<'a> {
         if !self.has_returned {
             self.report_result();
         }
-        if now < self.paused_until {
+        if now < self.descheduled_until {
             return false;
         }
         if random.u8(..50) == 0 {
-            self.paused_until = now + up_to(LONGEST_PAUSE, random);
+            self.descheduled_until = now + up_to(LONGEST_SCHEDULING_DELAY, random);
         }
         let mut wakeup = if random.bool() { self.relay.wake_for_envelope() } else { None };
         if wakeup.is_none() {
@@ -129,7 +129,7 @@ impl<'a> Process<'a> {
         self.closure.inspect_inbox(inbox_sender);
         self.wakes_at = now + (self.relay.poll_timeout(age) - age);
 
-        self.note_waiting(now);
+        self.update_was_stuck_behind(now);
         self.has_begun |= self.protocol().is_running();
         self.has_called_closure |= self.beginning.try_recv().is_ok();
         self.closure.has_inbox_ended = self.relay.inbox_sender().is_none();
@@ -153,7 +153,7 @@ impl<'a> Process<'a> {
         self.result_sender.send(result).unwrap();
     }
 
-    fn note_waiting(&mut self, now: Time) {
+    fn update_was_stuck_behind(&mut self, now: Time) {
         let mailbox_state = self.relay.mailbox_state();
         let Some(to) = mailbox_state.waiting_for else { return };
         let is_reading = self.closure.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);

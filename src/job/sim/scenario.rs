@@ -16,7 +16,7 @@ use crate::time::Time;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long the operating system may keep a relay from running.
-pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const LONGEST_SCHEDULING_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) const LARGEST_MESSAGE: usize = WINDOW as usize * 2;
 
@@ -217,7 +217,7 @@ impl Scenario {
     /// Draws a source that fails when a slow reader has most of its 200 messages still to read.
     pub(super) fn draw_failure_behind_backlog(random: &mut Rng) -> Self {
         let mut scenario = Self::burst(200, random);
-        let fault = Fault::Error(u32::MAX, LONGEST_PAUSE * 5);
+        let fault = Fault::Error(u32::MAX, LONGEST_SCHEDULING_DELAY * 5);
         scenario.servers[0].faults.push(Some(fault));
         scenario.servers[1].speed = 1;
         scenario.servers[1].read_time = Duration::from_secs(1);
@@ -346,7 +346,7 @@ impl Scenario {
         let length = up_to(TIMEOUT * 2, random);
         for pid in self.pids() {
             // Real servers are not all suspended at the same moment.
-            let start = start + up_to(LONGEST_PAUSE, random);
+            let start = start + up_to(LONGEST_SCHEDULING_DELAY, random);
             self.suspensions.push((pid, start..start + length));
         }
     }
@@ -355,7 +355,7 @@ impl Scenario {
         self.add_harmless_kills(random);
         let start = Time::START + up_to(LATEST_START * 2, random);
         let refuses = random.bool();
-        let longest = if refuses { CRASH_TIMEOUT - LONGEST_PAUSE } else { TIMEOUT / 2 };
+        let longest = if refuses { CRASH_TIMEOUT - LONGEST_SCHEDULING_DELAY } else { TIMEOUT / 2 };
         for _ in 0..random.u8(..8) {
             let during = start..start + up_to(longest, random);
             self.add_outage(during, refuses, random);

@@ -87,7 +87,7 @@ impl IncomingLink {
         let has_closed_inbox = inbox != InboxState::Open;
         match goodbye {
             Some(ServerPhase::Finished) if has_closed_inbox => Some(PeerCondition::Finished),
-            Some(ServerPhase::Stopping) => Some(PeerCondition::Stopped),
+            Some(ServerPhase::ShuttingDown) => Some(PeerCondition::Stopped),
             _ if self.is_disconnected() => Some(PeerCondition::Stopped),
             _ if !presence.is_heard() => Some(PeerCondition::Down),
             _ if has_closed_inbox => Some(PeerCondition::InboxClosed),

@@ -19,7 +19,7 @@ pub(super) enum LinkState {
     Closed,
     /// This server is closing the link, but cannot deliver what is still queued, because the peer
     /// has closed its inbox. The queued envelopes are kept in case the peer restarts.
-    Suspended,
+    ClosingBlocked,
 }
 
 /// What changes the state of a link.
@@ -43,9 +43,9 @@ impl LinkState {
 
         match (self, event) {
             (Open | Resumed, Leave) => Closing,
-            (Closing | Suspended, GoodbyeAcknowledged) => Closed,
-            (Closing, PeerInboxClosed) => Suspended,
-            (Suspended, PeerInboxOpen) => Closing,
+            (Closing | ClosingBlocked, GoodbyeAcknowledged) => Closed,
+            (Closing, PeerInboxClosed) => ClosingBlocked,
+            (ClosingBlocked, PeerInboxOpen) => Closing,
             // The peer's new process has not heard that no more messages follow, so tell it too.
             (Closed, PeerRestarted) => Closing,
             // No event undoes a removal. If the peer is added back to the configuration,
@@ -62,6 +62,6 @@ impl LinkState {
     /// Returns whether the link is closing and expects no further acknowledgement. Every header
     /// carries this flag, so even a peer that accepts no more payloads learns of it.
     pub(super) fn is_settled(self) -> bool {
-        matches!(self, Self::Closed | Self::Suspended)
+        matches!(self, Self::Closed | Self::ClosingBlocked)
     }
 }

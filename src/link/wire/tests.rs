@@ -52,7 +52,7 @@ fn any_frame(rng: &mut Rng) -> Frame {
         missed: MissedCounts { all: rng.u64(1 << 32..), ordinary: rng.u32(..).into() },
         wants_ack: rng.bool(),
         phase: rng
-            .choice([ServerPhase::Running, ServerPhase::Stopping, ServerPhase::Finished])
+            .choice([ServerPhase::Running, ServerPhase::ShuttingDown, ServerPhase::Finished])
             .unwrap(),
         settled: rng.bool(),
         resumed: rng.bool(),

@@ -43,7 +43,7 @@ impl Stage {
     /// Fails the service. Its closure has served, and saves until the guard is dropped.
     fn fail_and_save(&self) -> impl Sized {
         self.shared.has_failed.store(true, Ordering::SeqCst);
-        self.shared.note_served();
+        self.shared.handle_serve_returned();
         self.shared.tasks.enter(Task::of_caller(TaskKind::Closure))
     }
 }
@@ -75,7 +75,7 @@ fn a_suspension_of_the_process_counts_as_two_steps() {
     assert_eq!(next_alarm(driver, STEP), None);
     assert_eq!(driver.poll(driver.stopwatch + HOUR), None);
     let (time, _) = next_alarm(driver, HOUR).unwrap();
-    assert_eq!(time, TROUBLE_TIMEOUT - 2 * STEP);
+    assert_eq!(time, NO_PROGRESS_TIMEOUT - 2 * STEP);
 }
 
 #[test]
@@ -83,12 +83,12 @@ fn code_that_outlives_its_server_gets_only_the_time_of_a_failed_service() {
     let stage = Stage::new(Stop::new());
     let _running = stage.shared.tasks.enter(Task::of_caller(TaskKind::Closure));
     let driver = &mut stage.driver();
-    assert_eq!(next_alarm(driver, TROUBLE_TIMEOUT * 2), None);
+    assert_eq!(next_alarm(driver, NO_PROGRESS_TIMEOUT * 2), None);
 
     stage.shared.server.begin_shutdown();
     assert!(!stage.shared.server.outlasts(BOUND));
-    let gives_up = WatchdogAlarm::GiveUp(GiveUpCause::CodeAfterFailure(TROUBLE_TIMEOUT));
-    assert_eq!(next_alarm(driver, HOUR), Some((TROUBLE_TIMEOUT, gives_up)));
+    let gives_up = WatchdogAlarm::GiveUp(GiveUpCause::CodeAfterFailure(NO_PROGRESS_TIMEOUT));
+    assert_eq!(next_alarm(driver, HOUR), Some((NO_PROGRESS_TIMEOUT, gives_up)));
 }
 
 #[test]

@@ -86,7 +86,7 @@ impl Recovery {
         // receiver too.
         if self
             .running()
-            .any(|output| output.ending().map(Ending::phase) == Some(ServerPhase::Stopping))
+            .any(|output| output.ending().map(Ending::phase) == Some(ServerPhase::ShuttingDown))
         {
             let requests = &self.servers[Side::Receiver].requests;
             requests.try_send(OutputRequest::End(Ending::Drop)).unwrap();

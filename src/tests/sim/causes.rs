@@ -72,7 +72,7 @@ impl Trouble {
                 world.mistakes.insert(TWO, mistake);
                 world.start(TWO);
             }
-            Self::Suspended => world.process(TWO).pause(now + SILENT_CONNECTION * 2, now),
+            Self::Suspended => world.process(TWO).suspend(now + SILENT_CONNECTION * 2, now),
             Self::Partition => world.isolate(TWO, NEVER),
             Self::Drops => world.network.cut(ONE_TO_TWO, NEVER),
             Self::Rejects => {
@@ -92,7 +92,7 @@ impl Trouble {
                 world.start(TWO);
             }
             Self::Suspended => {
-                let rest = world.process(TWO).paused_until.duration_since(world.now);
+                let rest = world.process(TWO).suspended_until.duration_since(world.now);
                 world.run_for(rest);
             }
             Self::Partition | Self::Drops | Self::Rejects => world.network.heal(world.now),
@@ -220,7 +220,7 @@ fn each_trouble_is_named_although_a_stranger_uses_a_pid() {
 
 /// The suspension of server 1 may begin before that server has noticed the trouble, or long after.
 #[test]
-fn a_pause_erases_no_cause() {
+fn a_suspension_erases_no_cause() {
     with_quiet_servers(|world| {
         for trouble in [Trouble::Restarted(Mistake::ClusterName), Trouble::Drops, Trouble::Rejects]
         {
@@ -228,7 +228,7 @@ fn a_pause_erases_no_cause() {
                 trouble.begin(world);
                 world.run_for(delay);
                 let now = world.now;
-                world.process(ONE).pause(now + PEER_TIMEOUT * 2, now);
+                world.process(ONE).suspend(now + PEER_TIMEOUT * 2, now);
                 world.run_for(PEER_TIMEOUT * 2 + HEARTBEAT / 100);
                 world.run_for(SILENT_CONNECTION - delay);
                 if !may_lack_cause(world) {
@@ -307,17 +307,17 @@ fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
 /// Server 1 still hears server 2 when the `OneWay` event is due. But server 1 is suspended, and can
 /// emit the event only after server 2 has long been silent. `PeerStates` checks the event.
 #[test]
-fn a_short_pause_may_delay_a_one_way_event() {
+fn a_short_suspension_may_delay_a_one_way_event() {
     run_seeds(seeds(), |seed| {
         let mut world = World::new(seed, |plan, rng| Plan { servers: 3, ..plan.undisturbed(rng) });
         world.run_for(HEARTBEAT * 2);
         world.network.cut(ONE_TO_TWO, NEVER);
         world.run_for(HEARTBEAT * 2);
         world.network.cut(ONE_TO_TWO.reversed(), NEVER);
-        let until_pause = HEARTBEAT * 5 / 2 + up_to(&mut world.rng, HEARTBEAT / 2);
-        world.run_for(until_pause);
-        let pause = HEARTBEAT * 9 / 10 + up_to(&mut world.rng, HEARTBEAT / 10);
-        world.processes[0].pause(world.now + pause, world.now);
+        let until_suspension = HEARTBEAT * 5 / 2 + up_to(&mut world.rng, HEARTBEAT / 2);
+        world.run_for(until_suspension);
+        let suspension = HEARTBEAT * 9 / 10 + up_to(&mut world.rng, HEARTBEAT / 10);
+        world.processes[0].suspend(world.now + suspension, world.now);
         world.run_for(HEARTBEAT * 2);
     });
 }

@@ -134,7 +134,7 @@ fn an_ending_waits_for_a_peer_whose_processes_each_take_only_the_first_messages(
             let receiver = world.newest(TWO).unwrap();
             world.expect_within(HEARTBEAT, |world| world.processes[receiver].has_unread());
             let now = world.now;
-            world.process(ONE).pause(now + HEARTBEAT / 2, now);
+            world.process(ONE).suspend(now + HEARTBEAT / 2, now);
             end(world, TWO, Ending::Shutdown);
             world.expect_within(HEARTBEAT * 2, |world| has_ended(world, TWO));
         }
@@ -253,7 +253,7 @@ fn servers_that_have_removed_and_added_each_other_deliver_again() {
         world.process(ONE).change(TWO, Change::Remove(start + HEARTBEAT * 3), now);
         world.run_for(HEARTBEAT * 2);
         let now = world.now;
-        world.process(TWO).pause(now + HEARTBEAT * 2, now);
+        world.process(TWO).suspend(now + HEARTBEAT * 2, now);
         world.run_for(HEARTBEAT);
         assert!(world.process(ONE).lists(TWO) && world.process(TWO).lists(ONE));
 

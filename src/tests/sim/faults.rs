@@ -18,7 +18,7 @@ pub(super) enum Fault {
     /// A new process takes over an address. The old one keeps running, but hears nothing.
     TakeOver,
     /// The process does not run for a while.
-    Pause,
+    Suspend,
     /// The application does not read for a while.
     StopReading,
     /// The application drops its inbox.
@@ -49,7 +49,7 @@ pub(super) enum Fault {
     /// A server of another cluster sends heartbeats for a while, with a pid of this cluster.
     Stranger,
     /// The server ends in any way while a peer holds it up, and is suspended during that wait.
-    PausedEnding,
+    SuspendedEnding,
     /// For a while, each process of a server fails soon after its start, and is slow to exit,
     /// because it cannot reach a peer.
     CrashLoop,
@@ -64,7 +64,7 @@ pub(super) const FAULTS: [Fault; 24] = [
     Fault::Blackhole,
     Fault::Kill,
     Fault::TakeOver,
-    Fault::Pause,
+    Fault::Suspend,
     Fault::StopReading,
     Fault::DropInbox,
     Fault::Leave,
@@ -78,6 +78,6 @@ pub(super) const FAULTS: [Fault; 24] = [
     Fault::Reroute,
     Fault::Misconfigure,
     Fault::Stranger,
-    Fault::PausedEnding,
+    Fault::SuspendedEnding,
     Fault::CrashLoop,
 ];

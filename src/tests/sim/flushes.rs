@@ -105,7 +105,7 @@ fn a_flush_takes_one_round_trip() {
 /// Suspends server 3, and sends it more than its window holds.
 fn block_outbox_for(world: &mut World, time: Duration) {
     let now = world.now;
-    world.process(THREE).pause(now + time, now);
+    world.process(THREE).suspend(now + time, now);
     send(world, THREE, 2 * WINDOW / LENGTH);
 }
 

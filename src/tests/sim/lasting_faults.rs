@@ -136,7 +136,7 @@ impl Trouble {
             Self::Stopped | Self::CrashLoop | Self::ShortLived => {
                 end(world, peer, Ending::Shutdown);
             }
-            Self::Frozen => world.process(peer).pause(NEVER, now),
+            Self::Frozen => world.process(peer).suspend(NEVER, now),
             Self::Deaf => world.network.cut(NetworkRoute { from: ONE, to: peer }, NEVER),
             Self::Mute => world.network.cut(NetworkRoute { from: peer, to: ONE }, NEVER),
             Self::Stuck => world.process(peer).stop_reading(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::plan::{HEARTBEAT, LINGER, SLOW_PEER_TIMEOUT, TIME_TO_RETURN, TROUBLE_TIMEOUT};
+use super::plan::{HEARTBEAT, LINGER, NO_PROGRESS_TIMEOUT, SLOW_PEER_TIMEOUT, TIME_TO_RETURN};
 use super::site::{ONE, STEP, Site, THREE, TWO, kib};
 use crate::id::Pid;
 use crate::link::OnOutage;
@@ -195,7 +195,7 @@ fn deliveries_to_one_peer_do_not_hide_that_another_is_stuck_in_its_stop() {
 }
 
 #[test]
-fn a_peer_that_restarts_after_a_long_drain_has_not_used_up_the_time_for_trouble() {
+fn a_peer_that_restarts_after_a_long_drain_has_not_used_up_its_eight_seconds() {
     let site = &mut stop_with_tasks(1);
     site.drain(THREE, LONG);
     site.run_for(SLOW_PEER_TIMEOUT / 2, fill_outbox);
@@ -223,19 +223,19 @@ fn a_dead_peer_that_has_held_up_an_outbox_leaves_eight_seconds_after_each_messag
     site.kill(THREE);
     site.run_for(HEARTBEAT, fill_outbox);
     for _ in 0..2 {
-        site.run_for(TROUBLE_TIMEOUT - HEARTBEAT * 2, |_| {});
+        site.run_for(NO_PROGRESS_TIMEOUT - HEARTBEAT * 2, |_| {});
         assert_eq!(site.read(TWO, 1).len(), 1);
     }
-    assert_gives_up(site, THREE_IS_AWAY, TROUBLE_TIMEOUT, |_| {});
+    assert_gives_up(site, THREE_IS_AWAY, NO_PROGRESS_TIMEOUT, |_| {});
 }
 
 #[test]
-fn a_flush_that_keeps_timing_out_at_a_dead_peer_is_trouble() {
+fn a_flush_that_keeps_timing_out_at_a_dead_peer_is_no_progress() {
     let site = &mut stop_with_tasks(1);
     site.kill(THREE);
     site.send(TWO, Envelope::to(THREE, "result"));
     site.run_for(HEARTBEAT * 2, |_| {});
-    assert_gives_up(site, THREE_IS_AWAY, TROUBLE_TIMEOUT, |site| {
+    assert_gives_up(site, THREE_IS_AWAY, NO_PROGRESS_TIMEOUT, |site| {
         if every(HEARTBEAT, site) && site.runs(TWO) {
             site.server(TWO).flush(THREE, HEARTBEAT / 4);
         }
@@ -345,7 +345,7 @@ fn an_outbox_that_waits_for_an_outage_to_end_gets_eight_seconds() {
     site.kill(THREE);
     site.run_for(HEARTBEAT, fill_outbox);
     site.drain_as_service(TWO);
-    site.run_for(TROUBLE_TIMEOUT - HEARTBEAT, fill_outbox);
+    site.run_for(NO_PROGRESS_TIMEOUT - HEARTBEAT, fill_outbox);
     assert_eq!(site.returned(TWO, THREE), 0);
     assert_gives_up(site, THREE_IS_AWAY, HEARTBEAT, fill_outbox);
 }
@@ -359,7 +359,7 @@ fn the_cause_does_not_deny_the_messages_that_a_peer_took_just_after_its_return()
     site.kill(THREE);
     site.run_for(HEARTBEAT, fill_outbox);
     site.drain_as_service(TWO);
-    site.run_for(TROUBLE_TIMEOUT - ms(1_500), fill_outbox);
+    site.run_for(NO_PROGRESS_TIMEOUT - ms(1_500), fill_outbox);
     site.start(THREE);
     let mut taken = 0;
     while site.causes.is_empty() {
@@ -420,7 +420,7 @@ fn a_stop_waits_for_its_last_replies() {
     site.drain_as_service(TWO);
     let reply = site.read(TWO, 1)[0].reply("value");
     send_last(&mut site, &reply, 10);
-    let took = assert_succeeds(&mut site, |site| read_slowly(site, THREE, TROUBLE_TIMEOUT * 2));
+    let took = assert_succeeds(&mut site, |site| read_slowly(site, THREE, NO_PROGRESS_TIMEOUT * 2));
     assert!(took > LONG, "{took:?}");
 }
 
@@ -442,7 +442,10 @@ fn last_messages_that_may_be_lost_get_eight_seconds() {
     let site = &mut stop_with_tasks(0);
     send_last(site, &Envelope::to(THREE, "alive").or_return(), 100);
     let took = assert_succeeds(site, |site| read_slowly(site, THREE, ms(300)));
-    assert!((TROUBLE_TIMEOUT - HEARTBEAT..TROUBLE_TIMEOUT + HEARTBEAT).contains(&took), "{took:?}");
+    assert!(
+        (NO_PROGRESS_TIMEOUT - HEARTBEAT..NO_PROGRESS_TIMEOUT + HEARTBEAT).contains(&took),
+        "{took:?}"
+    );
     assert_eq!(site.causes[&TWO], GiveUpCause::Goodbyes);
 }
 
@@ -454,7 +457,7 @@ fn a_crash_loop_that_never_takes_the_last_message_gets_eight_seconds() {
     site.drain_as_service(TWO);
     site.send(TWO, Envelope::to(THREE, kib(1_000)));
     site.end(TWO, Ending::Shutdown);
-    assert_gives_up(site, THREE_IS_AWAY, TROUBLE_TIMEOUT, |site| {
+    assert_gives_up(site, THREE_IS_AWAY, NO_PROGRESS_TIMEOUT, |site| {
         if every(HEARTBEAT, site) {
             site.kill(THREE);
             site.start(THREE);

@@ -32,7 +32,7 @@ const FAULTS: [Fault; 10] = [
     Fault::Reset,
     Fault::Blackhole,
     Fault::Kill,
-    Fault::Pause,
+    Fault::Suspend,
     Fault::StopReading,
     Fault::ShutDown,
 ];

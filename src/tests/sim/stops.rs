@@ -26,7 +26,7 @@ fn with_careless_applications(plan: Plan, rng: &mut Rng) -> Plan {
     let inbox = plan.inbox;
     let mut plan = plan.with_clean_restarts(rng);
     plan.faults.extend([Fault::Drain, Fault::Drain, Fault::StopReading, Fault::Panic]);
-    plan.faults.push(pick(rng, &[Fault::PartitionOneWay, Fault::Pause, Fault::Kill]));
+    plan.faults.push(pick(rng, &[Fault::PartitionOneWay, Fault::Suspend, Fault::Kill]));
     Plan { inbox, ..plan }
 }
 
@@ -157,7 +157,7 @@ fn a_suspension_uses_up_neither_the_timeout_nor_the_wait_for_a_restart() {
         end(world, TWO, Ending::Shutdown);
         world.expect_within(HEARTBEAT, |world| has_ended(world, TWO));
         let now = world.now;
-        world.process(ONE).pause(now + LINGER * 4, now);
+        world.process(ONE).suspend(now + LINGER * 4, now);
         world.run_for(LINGER * 4 + HEARTBEAT);
         world.start(TWO);
         expect_delivery(world, sender);
@@ -171,7 +171,7 @@ fn a_suspension_does_not_use_up_the_time_for_handling_the_inbox() {
         drain(world, ONE, LINGER * 3);
         world.run_for(LINGER);
         let now = world.now;
-        world.process(ONE).pause(now + LINGER * 4, now);
+        world.process(ONE).suspend(now + LINGER * 4, now);
         world.run_for(LINGER * 5);
         assert!(!has_ended(world, ONE));
         world.expect_within(LINGER + HEARTBEAT, |world| has_ended(world, ONE));

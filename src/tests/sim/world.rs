@@ -148,7 +148,7 @@ impl World {
         }
         while let Some(header) = self.network.deliver(self.now) {
             let at = self.newest(header.to).expect("it listens");
-            self.processes[at].note_arrival(&header);
+            self.processes[at].handle_arrival(&header);
         }
         self.run_strangers();
         if self.now >= self.next_fault {
@@ -189,9 +189,9 @@ impl World {
                 let pid = self.processes[at].pid;
                 let process = self.newest(peer).map(|at| &self.processes[at]);
                 let receives = process.is_some_and(|it| it.is_inbox_open() && it.lists(pid));
-                let is_paused = process.is_some_and(|it| it.paused_until > self.now);
+                let is_suspended = process.is_some_and(|it| it.suspended_until > self.now);
                 let will_continue = process.is_some_and(Process::is_interrupted);
-                if !will_start && !will_continue && !is_paused && !receives {
+                if !will_start && !will_continue && !is_suspended && !receives {
                     self.processes[at].change(peer, Change::Remove(self.now), self.now);
                 }
             }
@@ -221,7 +221,7 @@ impl World {
                 self.reset(a, b, loss);
             }
             Fault::Stranger => self.start_stranger(a, b, until),
-            Fault::PausedEnding => self.begin_paused_ending(a, b, until),
+            Fault::SuspendedEnding => self.begin_suspended_ending(a, b, until),
             Fault::CrashLoop => self.begin_crash_loop(a, b, until),
             _ => self.inject_process_fault(fault, a, b, until),
         }
@@ -249,7 +249,7 @@ impl World {
             Fault::Blackhole => process.link_mut(peer).stuck = true,
             Fault::Kill => self.kill(pid, until),
             Fault::TakeOver => self.start(pid),
-            Fault::Pause => process.pause(until, self.now),
+            Fault::Suspend => process.suspend(until, self.now),
             Fault::StopReading => process.app.busy_until = until,
             Fault::DropInbox => process.drop_inbox(&mut self.audit, self.now),
             Fault::Leave => process.leave(&mut self.audit),
@@ -336,7 +336,7 @@ impl World {
     fn run_processes(&mut self) {
         let Self { now, healed, .. } = *self;
         let (processes, mut context) = self.split();
-        for process in processes.iter_mut().filter(|process| now >= process.paused_until) {
+        for process in processes.iter_mut().filter(|process| now >= process.suspended_until) {
             process.clock.set(process.own_time(now));
             if process.application_due() <= now {
                 process.use_channels(&mut context);

@@ -28,9 +28,9 @@ impl SlowReaderTimer {
         !has_warned && self.total >= WARN_AFTER
     }
 
-    /// Excludes `pause`, the time for which this process was suspended, from the total. The
+    /// Excludes `suspension`, the time for which this process was suspended, from the total. The
     /// application could not read its events during that time.
-    pub(super) fn handle_pause(&mut self, pause: Duration) {
-        self.waited_at = self.waited_at.map(|at| at + pause);
+    pub(super) fn handle_suspension(&mut self, suspension: Duration) {
+        self.waited_at = self.waited_at.map(|at| at + suspension);
     }
 }

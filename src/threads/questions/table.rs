@@ -272,7 +272,7 @@ impl CallTable {
 
     /// Records that a process of a peer has come up. The process gets new questions only once it is
     /// also [known to hear this server](Callee::confirmed).
-    pub(crate) fn note_up(&mut self, pid: Pid, process: Incarnation) {
+    pub(crate) fn handle_peer_up(&mut self, pid: Pid, process: Incarnation) {
         let session = self.take_serial();
         let Some(peer) = self.peers.get_mut(&pid) else { return };
         peer.status = CalleeStatus::Up(process);
@@ -283,13 +283,13 @@ impl CallTable {
 
     /// Records that a peer is away, so that it gets no new questions. The questions that are
     /// already in flight to the peer stay open.
-    pub(crate) fn note_away(&mut self, pid: Pid) {
+    pub(crate) fn handle_peer_away(&mut self, pid: Pid) {
         self.set_status(pid, CalleeStatus::Away);
     }
 
-    /// Records that a peer has finished. As after [`note_away`](Self::note_away), the peer gets no
+    /// Records that a peer has finished. As after [`handle_peer_away`](Self::handle_peer_away), the peer gets no
     /// new questions, and the questions in flight stay open.
-    pub(crate) fn note_finished(&mut self, pid: Pid) {
+    pub(crate) fn handle_peer_finished(&mut self, pid: Pid) {
         self.set_status(pid, CalleeStatus::Finished);
     }
 
@@ -308,14 +308,14 @@ impl CallTable {
     }
 
     /// Ends all open questions to a peer that is down, does not hear this server, or has restarted.
-    pub(crate) fn note_gone(&mut self, peer: Pid) {
-        self.note_away(peer);
+    pub(crate) fn handle_peer_gone(&mut self, peer: Pid) {
+        self.handle_peer_away(peer);
         self.give_up(peer, |_| true);
     }
 
     /// Fails the open questions to a process that has finished, or has removed this server. No next
     /// process is expected, so no call waits for one.
-    pub(crate) fn note_left_for_good(&mut self, peer: Pid, process: Incarnation) {
+    pub(crate) fn handle_peer_left_for_good(&mut self, peer: Pid, process: Incarnation) {
         for (id, attempt) in self.attempts(peer, |attempt| attempt.process == process) {
             self.fail(id, attempt.peer_gone());
         }
@@ -325,7 +325,12 @@ impl CallTable {
     /// Records that a process has closed its inbox without stopping. The `unread` questions cannot
     /// have run, and neither can questions that leave their outbox later. If their calls fail, the
     /// errors therefore have `may_have_run` set to `false`.
-    pub(crate) fn note_closed(&mut self, pid: Pid, process: Incarnation, unread: &[Envelope]) {
+    pub(crate) fn handle_peer_inbox_closed(
+        &mut self,
+        pid: Pid,
+        process: Incarnation,
+        unread: &[Envelope],
+    ) {
         for question in unread {
             if let Some(attempt) = self.attempt_mut(pid, question) {
                 attempt.may_have_run = false;
@@ -341,7 +346,12 @@ impl CallTable {
     /// Records that a draining or stopping process takes no more questions. The `unread` questions
     /// and those that are still in the outbox have not run, so their calls return to the backlog to
     /// ask again. The other questions stay open, because the process may yet answer them.
-    pub(crate) fn note_stopping(&mut self, pid: Pid, process: Incarnation, unread: &[Envelope]) {
+    pub(crate) fn handle_peer_stopping(
+        &mut self,
+        pid: Pid,
+        process: Incarnation,
+        unread: &[Envelope],
+    ) {
         for question in unread {
             #[cfg(test)]
             self.question_log
@@ -354,7 +364,7 @@ impl CallTable {
     }
 
     /// Ends the remaining questions to a stopping process, which has sent its last answer.
-    pub(crate) fn note_stopped(&mut self, pid: Pid, process: Incarnation) {
+    pub(crate) fn handle_peer_stopped(&mut self, pid: Pid, process: Incarnation) {
         self.stop_asking(pid, process, |_| true);
     }
 

@@ -56,7 +56,7 @@ impl Bench {
     }
 
     fn bring_up(&self, peer: Pid, process: Incarnation) {
-        self.table().note_up(peer, process);
+        self.table().handle_peer_up(peer, process);
         self.table().set_confirmed(peer, Some(process));
     }
 
@@ -105,7 +105,7 @@ fn error(result: &Receiver<CallResult>) -> NoAnswer {
 fn only_the_last_copy_of_a_repeated_question_leaves_the_outbox() {
     let bench = Bench::new();
     let _result = bench.ask(&[PEER]);
-    bench.table().note_gone(PEER);
+    bench.table().handle_peer_gone(PEER);
     bench.bring_up(PEER, FIRST);
     assert_eq!(bench.outbox.len(), 2);
     bench.send_one();
@@ -125,7 +125,7 @@ fn a_question_that_is_dropped_from_its_outbox_counts_as_expired_only_after_its_t
     for (now, expired) in [(at(1_000), 0), (at(1_001), 1)] {
         let bench = Bench::new();
         let _result = bench.ask(&[PEER]);
-        bench.table().note_gone(PEER);
+        bench.table().handle_peer_gone(PEER);
         bench.clock.set(now);
         assert_eq!(bench.send(), []);
         assert_eq!(bench.call_table.counters.snapshot(now).expired_questions, expired);
@@ -162,8 +162,8 @@ fn a_late_report_of_a_stop_leaves_the_questions_to_the_successor_open() {
     let bench = Bench::new();
     bench.bring_up(PEER, SECOND);
     let result = bench.ask(&[PEER]);
-    bench.table().note_stopping(PEER, FIRST, &[]);
-    bench.table().note_stopped(PEER, FIRST);
+    bench.table().handle_peer_stopping(PEER, FIRST, &[]);
+    bench.table().handle_peer_stopped(PEER, FIRST);
     assert!(result.is_empty());
     assert_eq!(bench.send_one().bound_to, SECOND);
 }
@@ -172,7 +172,7 @@ fn a_late_report_of_a_stop_leaves_the_questions_to_the_successor_open() {
 fn a_call_does_not_wait_for_the_restart_of_a_peer_that_has_finished() {
     let bench = Bench::new();
     let result = bench.ask(&[PEER]);
-    bench.table().note_left_for_good(PEER, FIRST);
+    bench.table().handle_peer_left_for_good(PEER, FIRST);
     assert_eq!(error(&result), GONE_UNRUN);
 }
 
@@ -180,7 +180,7 @@ fn a_call_does_not_wait_for_the_restart_of_a_peer_that_has_finished() {
 fn a_call_that_waits_for_another_replica_asks_the_next_process_of_a_skipped_one() {
     let bench = Bench::new();
     let _result = bench.ask(&[PEER, OTHER]);
-    bench.table().note_left_for_good(PEER, FIRST);
+    bench.table().handle_peer_left_for_good(PEER, FIRST);
     assert_eq!(bench.send(), []);
     bench.bring_up(PEER, SECOND);
     assert_eq!(bench.send_one().bound_to, SECOND);
@@ -209,10 +209,10 @@ fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() 
         let result = bench.ask(&[PEER]);
         let question = bench.send_one();
         if finishes_first {
-            bench.table().note_closed(PEER, FIRST, &[]);
+            bench.table().handle_peer_inbox_closed(PEER, FIRST, &[]);
         }
         bench.decline(PEER, &question);
-        bench.table().note_closed(PEER, FIRST, &[]);
+        bench.table().handle_peer_inbox_closed(PEER, FIRST, &[]);
         assert_matches!(error(&result), NoAnswer::PeerGone { pid: PEER, may_have_run: false, .. });
     }
 }
@@ -221,7 +221,7 @@ fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() 
 /// waits for it.
 fn stop_waits_for_restart(bench: &Bench) -> bool {
     bench.table().watch(TIME_TO_RETURN);
-    bench.table().note_gone(PEER);
+    bench.table().handle_peer_gone(PEER);
     bench.ask(&[PEER]).is_empty()
 }
 
@@ -249,7 +249,7 @@ fn a_call_that_finds_its_peer_gone_prolongs_the_absence_in_a_stop_unless_it_fail
         let mut bench = Bench::new();
         bench.table().watch(ms(100));
         bench.on_absence = on_absence;
-        bench.table().note_gone(PEER);
+        bench.table().handle_peer_gone(PEER);
         let result = bench.ask(&[PEER]);
         bench.table().watch(TIME_TO_RETURN);
         assert_matches!(error(&result), NoAnswer::PeerGone { .. });
@@ -360,7 +360,7 @@ fn blocked_calls_leave_a_replica_that_drains() {
     bench.bring_up(OTHER, FIRST);
     start_many(&bench, MAX_IN_FLIGHT + 1, &[PEER, OTHER]);
     // The replica has read all its questions, so the drain frees no capacity.
-    bench.table().note_stopping(PEER, FIRST, &[]);
+    bench.table().handle_peer_stopping(PEER, FIRST, &[]);
     assert_eq!(bench.send_one().to, OTHER.into());
 }
 
@@ -369,7 +369,7 @@ fn blocked_and_new_calls_leave_a_replica_whose_inbox_is_closed() {
     let bench = Bench::new();
     bench.bring_up(OTHER, FIRST);
     let (set, _) = start_many(&bench, MAX_IN_FLIGHT + 1, &[PEER, OTHER]);
-    bench.table().note_closed(PEER, FIRST, &[]);
+    bench.table().handle_peer_inbox_closed(PEER, FIRST, &[]);
     assert_eq!(bench.send_one().to, OTHER.into());
     let (_, result) = bench.start(Some(set), &[PEER], "late".into());
     let reason = ReturnReason::InboxClosed;
@@ -426,7 +426,7 @@ fn waiting_calls_go_on_if_their_peer_is_removed_and_added_again() {
 #[test]
 fn the_questions_of_all_sets_keep_their_order_beside_a_backlog() {
     let bench = Bench::new();
-    bench.table().note_gone(PEER);
+    bench.table().handle_peer_gone(PEER);
     start_many(&bench, BUDGET * 5, &[OTHER]);
     let sets = [(); 3].map(|()| bench.table().open_set());
     for number in 0..8 {
@@ -441,7 +441,7 @@ fn the_questions_of_all_sets_keep_their_order_beside_a_backlog() {
 #[test]
 fn a_new_call_does_not_overtake_one_that_has_yet_to_be_scheduled() {
     let bench = Bench::new();
-    bench.table().note_gone(PEER);
+    bench.table().handle_peer_gone(PEER);
     let (set, _) = start_many(&bench, BUDGET * 5, &[OTHER]);
     bench.start(Some(set), &[PEER], "older".into());
     // Failing these calls uses up the budget of the next few holders of the lock.
@@ -494,7 +494,7 @@ fn a_call_that_fails_fast_tries_each_ready_peer_but_waits_for_no_successor() {
     bench.decline(OTHER, &bench.send_one());
     let unread = bench.send();
     assert!(result.is_empty());
-    bench.table().note_stopping(PEER, FIRST, &unread);
+    bench.table().handle_peer_stopping(PEER, FIRST, &unread);
     assert!(error(&result).to_string().contains("peer 2 drains"));
 }
 
@@ -505,7 +505,7 @@ fn a_call_that_fails_fast_waits_for_capacity_but_not_behind_a_call_that_waits_fo
     bench.on_absence = OnAbsence::Fail;
     let (_, result) = bench.start(Some(set), &[PEER], "pay 5".into());
     assert!(result.is_empty());
-    bench.table().note_gone(PEER);
+    bench.table().handle_peer_gone(PEER);
     assert_eq!(error(&result), GONE_UNRUN);
     assert_eq!(bench.table().open_calls().len(), 1);
 }
@@ -515,7 +515,7 @@ fn a_call_that_fails_fast_waits_for_a_new_peer_until_it_is_absent() {
     let bench = Bench { on_absence: OnAbsence::Fail, ..Bench::new() };
     let result = bench.ask(&[OTHER]);
     assert!(result.is_empty());
-    bench.table().note_away(OTHER);
+    bench.table().handle_peer_away(OTHER);
     assert_matches!(error(&result), NoAnswer::PeerGone { pid: OTHER, may_have_run: false, .. });
 
     bench.table().remove(OTHER);
@@ -529,8 +529,8 @@ fn a_call_that_fails_fast_waits_for_a_new_peer_until_it_is_absent() {
 #[test]
 fn a_call_that_fails_fast_waits_until_a_restarted_peer_confirms_that_it_hears_this_server() {
     let bench = Bench { on_absence: OnAbsence::Fail, ..Bench::new() };
-    bench.table().note_gone(PEER);
-    bench.table().note_up(PEER, SECOND);
+    bench.table().handle_peer_gone(PEER);
+    bench.table().handle_peer_up(PEER, SECOND);
     let _result = bench.ask(&[PEER]);
     assert_eq!(bench.send(), []);
     bench.table().set_confirmed(PEER, Some(SECOND));
@@ -563,7 +563,7 @@ fn an_error_names_the_replica_that_is_down_and_not_one_that_cannot_take_the_ques
     for mishap in mishaps {
         for (on_absence, expected) in [(OnAbsence::Wait, &timed_out), (OnAbsence::Fail, &gone)] {
             let bench = Bench { on_absence, ..Bench::new() };
-            bench.table().note_gone(OTHER);
+            bench.table().handle_peer_gone(OTHER);
             let (call, result) = bench.start(None, &[PEER, OTHER], "pay 5".into());
             mishap(&bench);
             bench.table().time_out(call);

@@ -44,13 +44,13 @@ impl LastEnvelopes {
     pub(super) fn among(payloads: impl Iterator<Item = (SequenceNumber, LastSlots)>) -> Self {
         let mut last = Self::default();
         for (sequence, slots) in payloads {
-            last.note(sequence, slots);
+            last.record(sequence, slots);
         }
         last
     }
 
     /// Records the next payload of the stream.
-    pub(super) fn note(&mut self, sequence: SequenceNumber, slots: LastSlots) {
+    pub(super) fn record(&mut self, sequence: SequenceNumber, slots: LastSlots) {
         if let Some(last) = EnvelopeClass::Ordinary.last_in(sequence, slots) {
             self.ordinary = Some(last);
         }

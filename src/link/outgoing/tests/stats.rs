@@ -58,10 +58,10 @@ fn resent_frame_does_not_change_the_round_trip() {
 }
 
 #[test]
-fn pause_of_this_process_does_not_change_the_round_trip() {
+fn suspension_of_this_process_does_not_change_the_round_trip() {
     let mut outgoing = with_rtt();
     assert_eq!(ack_requests(&mut outgoing, 2_000), [true]);
-    outgoing.handle_pause(ms(60_000), at(61_000));
+    outgoing.handle_suspension(ms(60_000), at(61_000));
     outgoing.handle_status(&ack(62_000, 4)).unwrap();
     assert_eq!(rtt(&outgoing), Some(ms(8)));
 }

@@ -198,7 +198,7 @@ fn the_goodbye_does_not_wait_for_questions() {
     let mut outgoing = connected();
     outgoing.push(single(10), StreamId::QUESTIONS, None, at(0));
     assert_eq!(sent_on(&mut outgoing, 2), [(StreamId::QUESTIONS, 10)]);
-    outgoing.say_goodbye(ServerPhase::Stopping);
+    outgoing.say_goodbye(ServerPhase::ShuttingDown);
     assert_eq!(outgoing.poll_transmit(at(3)).unwrap().payload, Payload::GOODBYE);
 }
 
@@ -247,9 +247,9 @@ fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_conne
         let used = window.bytes();
         let next = SequenceNumber::from_wire(2).unwrap();
         let start = FrameStart { stream: MAILBOX, position: StreamPosition::FIRST };
-        window.on_send(start, false, used, at(0));
+        window.handle_sent(start, false, used, at(0));
         let streams = acked(StreamPosition::start_of(next));
-        window.on_ack(&Acknowledgement { streams, ..Acknowledgement::NONE }, used, at(1));
+        window.handle_ack(&Acknowledgement { streams, ..Acknowledgement::NONE }, used, at(1));
     }
     assert!(flight_at(&mut outgoing, 1) > 50_000);
     outgoing.push(single(10), OTHER, None, at(2));

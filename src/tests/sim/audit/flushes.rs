@@ -27,12 +27,12 @@ struct Inbox {
 
 impl FlushAudit {
     /// Records how many envelopes the inbox of a process holds.
-    pub(crate) fn note_unread(&mut self, process: ProcessId, unread: usize) {
+    pub(crate) fn record_unread(&mut self, process: ProcessId, unread: usize) {
         let inbox = self.inboxes.entry(process).or_default();
         inbox.entered = inbox.read + unread;
     }
 
-    pub(crate) fn note_read(&mut self, process: ProcessId, record: Record) {
+    pub(crate) fn handle_read(&mut self, process: ProcessId, record: Record) {
         let inbox = self.inboxes.entry(process).or_default();
         inbox.read += 1;
         inbox.confirmed.remove(&record);

@@ -21,7 +21,7 @@ impl Link {
         self.extra_outboxes.push(outbox);
     }
 
-    pub(crate) fn note_steady_outbox(&mut self, outbox: u32) {
+    pub(crate) fn mark_steady_outbox(&mut self, outbox: u32) {
         self.steady_outboxes.push(outbox);
     }
 

@@ -182,7 +182,7 @@ impl Flow {
 
     /// Records that the receiver has just read the next message. Answers it if it is a question.
     pub(super) fn handle_read(&mut self, envelope: &Envelope, receiver: &Server, now: Time) {
-        self.note_overtakers(receiver.taken - 1);
+        self.record_overtakers(receiver.taken - 1);
         self.unread.pop_front();
         self.last_position = self.last_position.max(receiver.taken);
         if let Channel::Asker { answer } = self.traffic.channel {
@@ -195,14 +195,14 @@ impl Flow {
     }
 
     fn complete(&mut self, bytes: usize, now: Time) {
-        self.note_wait(now);
+        self.record_wait(now);
         self.open.pop_front();
         self.progressed_at = Some(now);
         self.outcome.bytes += bytes;
     }
 
     /// Records that the oldest open message has waited until now.
-    fn note_wait(&mut self, now: Time) {
+    fn record_wait(&mut self, now: Time) {
         let Some(&sent_at) = self.open.front() else { return };
         let wait = now - sent_at.max(self.measured_since);
         let standstill = wait.min(now - self.progressed_at.unwrap_or(Time::START));
@@ -211,7 +211,7 @@ impl Flow {
     }
 
     /// Records that at least `ahead` envelopes enter the inbox before the oldest unread message.
-    fn note_overtakers(&mut self, ahead: usize) {
+    fn record_overtakers(&mut self, ahead: usize) {
         let Some(&entered) = self.unread.front() else { return };
         let overtakers = ahead.saturating_sub(entered.max(self.last_position));
         self.outcome.most_overtakers = self.outcome.most_overtakers.max(overtakers);
@@ -225,8 +225,8 @@ impl Flow {
     }
 
     pub(super) fn end_measurement(&mut self, receiver: &Server, now: Time) -> Outcome {
-        self.note_wait(now);
-        self.note_overtakers(receiver.taken);
+        self.record_wait(now);
+        self.record_overtakers(receiver.taken);
         self.outcome
     }
 }

@@ -56,7 +56,7 @@ impl Process {
         let to = self.draw_peer(world);
         let message = message::forwarded(question, to, self.next_record(), self.draw_length(world));
         if outbox.try_send(message).is_ok() {
-            self.note_sent(to.into(), 0, Mode::Plain, world);
+            self.handle_sent(to.into(), 0, Mode::Plain, world);
         }
     }
 
@@ -126,7 +126,12 @@ impl Process {
                 Response::Refuse => world.audit.questions.refuse(id),
                 Response::Decline => world.audit.questions.decline(id, self.id),
             }
-            self.note_sent(to.into(), outbox_id, Mode::ForIncarnation(question.incarnation), world);
+            self.handle_sent(
+                to.into(),
+                outbox_id,
+                Mode::ForIncarnation(question.incarnation),
+                world,
+            );
         }
         true
     }

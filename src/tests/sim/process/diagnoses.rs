@@ -64,13 +64,13 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) fn note_new_url(&mut self) {
+    pub(super) fn handle_new_url(&mut self) {
         self.facts.clear();
     }
 
     /// Extends the recent facts to the end of a suspension, because the process learns the result
     /// of its last attempt to connect only when it resumes.
-    pub(super) fn note_pause(&mut self, until: Time, now: Time) {
+    pub(super) fn handle_suspension(&mut self, until: Time, now: Time) {
         for at in self.facts.values_mut().filter(|at| **at + ATTEMPT >= now) {
             *at = until.max(*at);
         }
@@ -106,12 +106,12 @@ impl Process {
 
     /// Delivers a frame that has not come over the network between the servers.
     pub(crate) fn receive(&mut self, frame: Frame) {
-        self.note_arrival(&frame.header);
+        self.handle_arrival(&frame.header);
         self.arrivals.put(frame);
     }
 
     /// Records that the input thread has read a frame that is not from the peer's current process.
-    pub(super) fn note_foreign_frame(&mut self, header: &FrameHeader, now: Time) {
+    pub(super) fn handle_foreign_frame(&mut self, header: &FrameHeader, now: Time) {
         let (peer, fact) = if header.incarnation.to_wire() == self.id {
             (header.to, Fact::OwnAddress)
         } else if header.cluster != self.shared.options.cluster && header.from != self.pid {
@@ -133,7 +133,7 @@ impl Process {
     }
 
     /// Records that the input thread has read a frame of the peer's current process.
-    pub(super) fn note_contact(&mut self, header: &FrameHeader, now: Time) {
+    pub(super) fn handle_current_frame(&mut self, header: &FrameHeader, now: Time) {
         let ack = header.acknowledgement;
         let is_for_this_process = ack.of.is_some_and(|process| process.to_wire() == self.id);
         let history = &mut self.link_mut(header.from).history;

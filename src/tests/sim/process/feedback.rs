@@ -71,9 +71,9 @@ impl FeedbackTap {
         let is_for_this_process = ack.of.is_some_and(|process| process.to_wire() == own);
         let link = world.audit.link(own, peer);
         match (ack.inbox, status.incarnation) {
-            (InboxState::Removed, _) => link.note_removal_by_peer(),
+            (InboxState::Removed, _) => link.handle_removal_by_peer(),
             (InboxState::Closed | InboxState::Ended, Some(process)) if is_for_this_process => {
-                link.note_clean_stop(process.to_wire());
+                link.handle_clean_stop(process.to_wire());
             }
             _ => {}
         }

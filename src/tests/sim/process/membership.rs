@@ -91,12 +91,12 @@ impl Process {
         if let Change::Reroute(url) = change.kind {
             let link = self.link_mut(change.peer);
             link.url = url;
-            link.history.note_new_url();
+            link.history.handle_new_url();
         }
     }
 
     /// Records that the output thread applied the change. Call this after each of its turns.
-    pub(super) fn note_output_change(&mut self, world: &mut Context<'_>) {
+    pub(super) fn record_output_change(&mut self, world: &mut Context<'_>) {
         let Some(pending_change) = &mut self.pending_change else { return };
         if pending_change.output_done {
             return;
@@ -133,7 +133,7 @@ impl Process {
     }
 
     /// Records that the input thread applied the change too. Call this after each of its turns.
-    pub(super) fn note_input_change(&mut self) {
+    pub(super) fn record_input_change(&mut self) {
         let Some(change) = &self.pending_change else { return };
         if change.done.try_recv().is_err() {
             return;

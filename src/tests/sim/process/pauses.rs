@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-pub(super) struct Pauses {
+pub(super) struct Suspensions {
     /// How much of a suspension a server may fail to notice. A thread plans to sleep for up to one
     /// heartbeat interval, and may wake up one more interval late without suspecting a suspension.
     tolerance: Duration,
     all: Vec<Range<Time>>,
 }
 
-impl Pauses {
+impl Suspensions {
     pub(super) fn new(heartbeat: Duration) -> Self {
         Self { tolerance: heartbeat * 2, all: Vec::new() }
     }
@@ -34,22 +34,24 @@ impl Pauses {
     /// Returns an upper bound on the time that the server counts as elapsed between `since` and
     /// `now`. It includes the part of each suspension that the server may fail to notice.
     pub(super) fn awake(&self, since: Time, now: Time) -> Duration {
-        let later = self.all.iter().filter(|pause| pause.start >= since);
-        let noticed =
-            |pause: &Range<Time>| (pause.end - pause.start).saturating_sub(self.tolerance);
+        let later = self.all.iter().filter(|suspension| suspension.start >= since);
+        let noticed = |suspension: &Range<Time>| {
+            (suspension.end - suspension.start).saturating_sub(self.tolerance)
+        };
         (now - since).saturating_sub(later.map(noticed).sum())
     }
 
     /// Returns a lower bound on the time that the server counts as elapsed between `since` and
     /// `now`. It excludes all suspensions in full.
     pub(super) fn surely_awake(&self, since: Time, now: Time) -> Duration {
-        let later = self.all.iter().filter(|pause| pause.end >= since);
-        (now - since).saturating_sub(later.map(|pause| pause.end - pause.start).sum())
+        let later = self.all.iter().filter(|suspension| suspension.end >= since);
+        (now - since)
+            .saturating_sub(later.map(|suspension| suspension.end - suspension.start).sum())
     }
 
     /// Returns `time`, or the beginning of the suspension that contains it.
     pub(super) fn last_awake(&self, time: Time) -> Time {
-        let pause = self.all.iter().find(|pause| pause.contains(&time));
-        pause.map_or(time, |pause| pause.start)
+        let suspension = self.all.iter().find(|suspension| suspension.contains(&time));
+        suspension.map_or(time, |suspension| suspension.start)
     }
 }

@@ -55,7 +55,7 @@ fn follow(since: &mut Option<Time>, holds: bool, now: Time) {
 
 impl Process {
     /// Observes the peers. Call this after each turn of the output thread.
-    pub(super) fn note_waits(&mut self, now: Time) {
+    pub(super) fn record_waits(&mut self, now: Time) {
         let own_time = self.own_time(now);
         let Some(output) = &self.output.logic else { return };
         let blocked = output.blocked(own_time);
@@ -64,7 +64,7 @@ impl Process {
             let peer = link.peer();
             let added_at = self.link(pid).added_at;
             let waits = self.waits.entry(pid).or_default();
-            if let Some(at) = waits.lingered_at.filter(|at| *at >= self.paused_until) {
+            if let Some(at) = waits.lingered_at.filter(|at| *at >= self.suspended_until) {
                 match waits.exiting {
                     Some(process) => *waits.exits.entry(process).or_default() += now - at,
                     None => waits.lingered += now - at,
@@ -80,7 +80,7 @@ impl Process {
             // earlier processes have already blocked an outbox for longer than `TIME_TO_STOP`.
             let earlier = waits.exits.iter().filter(|(it, _)| Some(**it) != peer.process());
             let may_take_long = peer.has_begun_drain()
-                && peer.linger_stage(own_time) == LingerStage::Stopping
+                && peer.linger_stage(own_time) == LingerStage::Exiting
                 && earlier.map(|(_, time)| *time).sum::<Duration>() <= TIME_TO_STOP;
             if may_take_long || waits.exiting.is_some() {
                 waits.exited_at = now;
@@ -90,7 +90,7 @@ impl Process {
             let receives =
                 matches!(availability, PeerAvailability::Receiving | PeerAvailability::Awaited);
             let is_present = receives && !link.is_peer_unreached_since_start();
-            let has_inbox = peer.is_heard() && !peer.is_inbox_closed() && !peer.is_stopping();
+            let has_inbox = peer.is_heard() && !peer.is_inbox_closed() && !peer.is_shutting_down();
             let lingers = !receives && blocked.iter().any(|it| it.link.ends().peer == pid);
             follow(&mut waits.away_since, !is_present, now);
             follow(&mut waits.present_since, is_present, now);
@@ -102,8 +102,8 @@ impl Process {
     /// Records when each peer last acknowledged a message. Ignores a process that was replaced or
     /// has closed its inbox, because the link then also reports the part of a batch that was
     /// acknowledged long ago.
-    pub(super) fn note_acknowledged(&mut self, acknowledged: &[AcknowledgedEnvelope], now: Time) {
-        let arrived_at = self.pauses.last_awake(now.saturating_sub(STATUS_DELAY));
+    pub(super) fn handle_acknowledged(&mut self, acknowledged: &[AcknowledgedEnvelope], now: Time) {
+        let arrived_at = self.suspensions.last_awake(now.saturating_sub(STATUS_DELAY));
         for link in self.output.logic.iter().flat_map(OutputThread::links) {
             let peer = link.peer();
             let is_current = |it: &AcknowledgedEnvelope| it.by.is_some() && it.by == peer.process();
@@ -129,13 +129,13 @@ impl Process {
             Some((_, at)) if ending.closes_inbox() => at,
             _ => self.ending_began_at,
         };
-        let is_long_ago = |time| self.pauses.awake(time, now) >= LINGER;
+        let is_long_ago = |time| self.suspensions.awake(time, now) >= LINGER;
         let promise = |is_kept: bool, text: &str| {
             assert!(is_kept, "{} gives up on {pid} in {ending:?}, although {text}", self.id);
         };
 
         // The timeout of a drain bounds the whole stop.
-        if self.is_past_deadline(now) && self.pauses.awake(began_at, now) >= LAST_FRAMES {
+        if self.is_past_deadline(now) && self.suspensions.awake(began_at, now) >= LAST_FRAMES {
             return;
         }
         let sent = world.audit.link(self.id, pid);
@@ -170,7 +170,7 @@ impl Process {
         // Only the link knows of the acknowledgements that cover a part of a payload.
         let progressed_at = self.world_time(peer.progressed_at());
         let is_stuck_for = |time| {
-            self.pauses.awake(began_at.max(waits.acknowledged_at), now) >= time
+            self.suspensions.awake(began_at.max(waits.acknowledged_at), now) >= time
                 && now >= progressed_at + time
         };
         let would_lose = lacks_important && waits.away_since.is_none();

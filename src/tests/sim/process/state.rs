@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, Sender, never};
 use super::application::Application;
 use super::diagnoses::History;
 use super::feedback::FeedbackTap;
-use super::pauses::Pauses;
+use super::pauses::Suspensions;
 use super::promises::PeerWaits;
 use crate::event::Event;
 use crate::id::Pid;
@@ -59,14 +59,14 @@ pub(crate) struct Process {
     /// The headers of the frames that arrived but are not read yet.
     pub(super) unread: VecDeque<FrameHeader>,
     pub(crate) peer_states: PeerStates,
-    pub(crate) paused_until: Time,
+    pub(crate) suspended_until: Time,
     /// When the process started, and with it its [own clock](Self::own_time).
     pub(crate) started: Time,
     /// When the output thread began its first ending.
     pub(super) ending_began_at: Time,
     /// The time by which the process must end, if there is a limit.
     pub(super) end_by: Option<Time>,
-    pub(super) pauses: Pauses,
+    pub(super) suspensions: Suspensions,
     /// The observations of each peer from which the checks derive how long the server may, and
     /// must, wait for that peer.
     pub(super) waits: BTreeMap<Pid, PeerWaits>,

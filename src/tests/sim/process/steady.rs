@@ -72,7 +72,7 @@ impl Process {
             2 if world.plan.questions => Channel::Asker,
             _ => {
                 let id = self.open_outbox(peer, world.audit);
-                world.audit.link(self.id, peer).note_steady_outbox(id);
+                world.audit.link(self.id, peer).mark_steady_outbox(id);
                 Channel::Outbox { id, mode }
             }
         }
@@ -86,7 +86,7 @@ impl Process {
     /// Returns when the next source sends.
     pub(crate) fn steady_traffic_due(&self) -> Time {
         let due = self.app.sources.iter().map(|source| source.due).min();
-        due.unwrap_or(NEVER).max(self.paused_until)
+        due.unwrap_or(NEVER).max(self.suspended_until)
     }
 
     /// Lets each source that is due send a burst, if its peer is up.
@@ -166,7 +166,7 @@ impl Process {
             envelope = envelope.or_return();
         }
         if self.outbox(id).is_some_and(|outbox| outbox.try_send(envelope).is_ok()) {
-            self.note_sent(peer.into(), id, mode, world);
+            self.handle_sent(peer.into(), id, mode, world);
         }
     }
 

@@ -15,7 +15,7 @@ use crate::link::{LingerStage, OutgoingLink};
 use crate::service::watchdog::{ApplicationState, GiveUpCause};
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::plan::{
-    HEARTBEAT, NEVER, SLOW_PEER_TIMEOUT, TIME_TO_RETURN, TROUBLE_TIMEOUT,
+    HEARTBEAT, NEVER, NO_PROGRESS_TIMEOUT, SLOW_PEER_TIMEOUT, TIME_TO_RETURN,
 };
 use crate::tests::sim::supervisor::Supervisor;
 use crate::threads::output::OutputThread;
@@ -88,8 +88,8 @@ impl Process {
             supervision.progressed_at = progressed_at;
             supervision.active_at = now;
         }
-        let idle_for = self.pauses.awake(supervision.active_at, now);
-        let longest = SLOW_PEER_TIMEOUT + TROUBLE_TIMEOUT + HEARTBEAT * 10;
+        let idle_for = self.suspensions.awake(supervision.active_at, now);
+        let longest = SLOW_PEER_TIMEOUT + NO_PROGRESS_TIMEOUT + HEARTBEAT * 10;
         assert!(idle_for < longest, "bounded shutdown: {} waits for ever", self.id);
 
         let application = ApplicationState {
@@ -140,13 +140,13 @@ impl Process {
         let supervision = self.app.supervision.as_ref().expect("the service stops");
         let (stage, since) = supervision.stages[&peer];
         stage != LingerStage::Away
-            && self.pauses.surely_awake(since, now) > TIME_TO_RETURN + HEARTBEAT
+            && self.suspensions.surely_awake(since, now) > TIME_TO_RETURN + HEARTBEAT
     }
 }
 
 fn promised_wait(cause: GiveUpCause) -> Duration {
     match cause {
         GiveUpCause::StoppingPeer(_) => SLOW_PEER_TIMEOUT,
-        _ => TROUBLE_TIMEOUT,
+        _ => NO_PROGRESS_TIMEOUT,
     }
 }

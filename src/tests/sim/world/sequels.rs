@@ -51,7 +51,7 @@ impl World {
 
     /// Makes `peer` stop reading or cuts it off, and lets the server `pid` flood its outboxes. Then
     /// schedules the ending of that server, and its suspension shortly afterwards.
-    pub(super) fn begin_paused_ending(&mut self, pid: Pid, peer: Pid, until: Time) {
+    pub(super) fn begin_suspended_ending(&mut self, pid: Pid, peer: Pid, until: Time) {
         let held_until = until + self.plan.longest_fault;
         if self.rng.bool() {
             self.inject_process_fault(Fault::StopReading, peer, pid, held_until);
@@ -63,9 +63,9 @@ impl World {
             [Fault::Leave, Fault::Finish, Fault::DropServer, Fault::ShutDown, Fault::Drain];
         let fault = pick(&mut self.rng, &endings);
         let ends_at = self.now + up_to(&mut self.rng, HEARTBEAT);
-        let pauses_at = ends_at + up_to(&mut self.rng, LINGER / 2);
+        let suspends_at = ends_at + up_to(&mut self.rng, LINGER / 2);
         self.sequels.steps.push(Step { due: ends_at, fault, pid, peer });
-        self.sequels.steps.push(Step { due: pauses_at, fault: Fault::Pause, pid, peer });
+        self.sequels.steps.push(Step { due: suspends_at, fault: Fault::Suspend, pid, peer });
     }
 
     /// Begins a crash loop of the server `pid` that lasts for several processes. Cuts the route to

@@ -101,7 +101,7 @@ fn each_envelope_restarts_the_idle_timeout() {
 }
 
 #[test]
-fn the_idle_timeout_does_not_run_during_pauses_or_while_envelopes_wait() {
+fn the_idle_timeout_does_not_run_during_suspensions_or_while_envelopes_wait() {
     let idle_timeout = Some(ms(2_000));
     let mut bench = Bench::new(&Bounds { idle_timeout, inbox: 1, ..Bounds::default() });
     bench.end(Ending::Leave);
@@ -154,7 +154,7 @@ fn a_peer_that_is_absent_or_down_is_lost_after_the_linger_time() {
 
 /// Returns the header of the last frame of a process that has shut down.
 fn ended(sequence: u64) -> FrameHeader {
-    let mut header = in_phase(ServerPhase::Stopping, sequence);
+    let mut header = in_phase(ServerPhase::ShuttingDown, sequence);
     header.acknowledgement.inbox = InboxState::Ended;
     header
 }
@@ -163,7 +163,7 @@ fn ended(sequence: u64) -> FrameHeader {
 #[test]
 fn the_time_to_restart_begins_when_the_shutdown_of_a_peer_is_over() {
     let mut bench = leaving();
-    bench.put_frame(in_phase(ServerPhase::Stopping, 1), Payload::GOODBYE);
+    bench.put_frame(in_phase(ServerPhase::ShuttingDown, 1), Payload::GOODBYE);
     for now in (0..2_500).step_by(500) {
         bench.waits(now);
     }
@@ -172,7 +172,7 @@ fn the_time_to_restart_begins_when_the_shutdown_of_a_peer_is_over() {
 
     // The last frame is lost, so the peer falls silent instead.
     let mut bench = leaving();
-    bench.put_frame(in_phase(ServerPhase::Stopping, 1), Payload::GOODBYE);
+    bench.put_frame(in_phase(ServerPhase::ShuttingDown, 1), Payload::GOODBYE);
     assert_eq!(end_of_inbox(&mut bench, 0), 8_000);
 }
 
@@ -180,7 +180,7 @@ fn the_time_to_restart_begins_when_the_shutdown_of_a_peer_is_over() {
 fn a_peer_that_has_stopped_gets_the_linger_time_to_restart() {
     let stopped = || {
         let mut bench = leaving();
-        bench.put_frame(in_phase(ServerPhase::Stopping, 1), Payload::GOODBYE);
+        bench.put_frame(in_phase(ServerPhase::ShuttingDown, 1), Payload::GOODBYE);
         bench.put_frame(ended(2), Payload::HEARTBEAT);
         bench.waits(0);
         bench

@@ -183,7 +183,7 @@ fn the_ten_seconds_count_only_while_the_peer_is_back_with_an_open_inbox() {
         |status| status.presence = PeerPresence::Down,
         |status| status.is_unreached_since_start = true,
         |status| {
-            status.phase = ServerPhase::Stopping;
+            status.phase = ServerPhase::ShuttingDown;
             status.received_ack.inbox = InboxState::Closed;
         },
     ];
@@ -200,7 +200,7 @@ fn the_ten_seconds_count_only_while_the_peer_is_back_with_an_open_inbox() {
 }
 
 #[test]
-fn a_pause_of_this_process_does_not_count() {
+fn a_suspension_of_this_process_does_not_count() {
     let mut bench = Bench::new();
     bench.assert_quiet_for(20);
     bench.block_outbox();

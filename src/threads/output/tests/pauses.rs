@@ -57,7 +57,7 @@ impl Bench {
 }
 
 #[test]
-fn a_pause_does_not_count_as_time_in_which_a_reader_was_stuck() {
+fn a_suspension_does_not_count_as_time_in_which_a_reader_was_stuck() {
     let mut bench = Bench::new();
     bench.report_read(at(4_000));
     assert_eq!(bench.run(at(4_000), at(6_000)), None);
@@ -69,7 +69,7 @@ fn a_pause_does_not_count_as_time_in_which_a_reader_was_stuck() {
 /// The input thread reads the clock before the suspension, and its status reaches the output thread
 /// after the suspension.
 #[test]
-fn a_status_from_before_a_pause_does_not_make_a_steady_reader_look_stuck() {
+fn a_status_from_before_a_suspension_does_not_make_a_steady_reader_look_stuck() {
     let mut bench = Bench::new();
     bench.report_read(at(4_000));
     assert_eq!(bench.run(at(60_000), at(70_000)), Some(at(60_000) + LINGER));
@@ -78,7 +78,7 @@ fn a_status_from_before_a_pause_does_not_make_a_steady_reader_look_stuck() {
 /// The output thread reads the clock before the suspension, and takes a status from after the
 /// suspension in the same turn. It notices the suspension only in its next turn.
 #[test]
-fn a_status_from_after_a_pause_does_not_prolong_the_wait_for_a_stuck_reader() {
+fn a_status_from_after_a_suspension_does_not_prolong_the_wait_for_a_stuck_reader() {
     let mut bench = Bench::new();
     bench.report_read(at(60_000));
     bench.server.output.turn(at(4_000));
@@ -88,7 +88,7 @@ fn a_status_from_after_a_pause_does_not_prolong_the_wait_for_a_stuck_reader() {
 /// The thread may have no timer to wake it while it measures a peer's absence, for example during
 /// an attempt to connect. A suspension must not count towards that absence.
 #[test]
-fn a_thread_without_a_timer_still_wakes_up_to_notice_a_pause() {
+fn a_thread_without_a_timer_still_wakes_up_to_notice_a_suspension() {
     let options = ServerOptions { peers: Vec::new(), ..options() };
     let heartbeat = options.limits.heartbeat;
     let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));

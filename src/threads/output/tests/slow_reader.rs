@@ -97,7 +97,7 @@ fn a_server_that_prefers_a_loss_to_a_delay_never_waits_for_the_reader() {
 }
 
 #[test]
-fn neither_a_pause_nor_the_time_between_two_waits_counts_as_waiting() {
+fn neither_a_suspension_nor_the_time_between_two_waits_counts_as_waiting() {
     let mut bench = Bench::new(OnOutage::Linger);
     bench.run(ms(3_000), read_on_another_thread);
     bench.now += ms(60_000);

@@ -93,12 +93,12 @@ fn a_waiting_handshake_gets_its_slice_at_the_announced_time() {
 }
 
 #[test]
-fn a_pause_of_the_process_does_not_use_up_the_time_of_handshakes() {
+fn a_suspension_of_the_process_does_not_use_up_the_time_of_handshakes() {
     let mut bench = Bench::new();
-    let pause = Duration::from_secs(60);
+    let suspension = Duration::from_secs(60);
     bench.arrive(1, stranger(1));
-    bench.take_slice(pause);
-    bench.now += pause;
+    bench.take_slice(suspension);
+    bench.now += suspension;
     bench.arrive(2, stranger(2));
     assert_eq!(bench.take_slice(STEP), Some(2));
 }
