@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 /// The first unprivileged port. If the system fails to assign a new port, `free_ports` picks one
 /// itself, counting up from here.
-const FIRST: u16 = 1_024;
+const FIRST_UNPRIVILEGED_PORT: u16 = 1_024;
 
 /// Returns `count` different ports of `127.0.0.1` that are free, as far as the system knows.
 ///
@@ -16,7 +16,7 @@ pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
     let mut kept = Vec::new();
     let mut ports = BTreeSet::new();
     // The ports to fall back on if the system assigns none, or one that is already in `ports`.
-    let mut others = FIRST..=u16::MAX;
+    let mut others = FIRST_UNPRIVILEGED_PORT..=u16::MAX;
     while ports.len() < usize::from(count) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();
         let named = listener.as_ref().and_then(|listener| listener.local_addr().ok());

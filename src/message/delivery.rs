@@ -60,7 +60,7 @@ impl EnvelopeRole {
 
     /// Returns whether this is a received answer.
     #[inline]
-    pub(crate) const fn answers(self) -> bool {
+    pub(crate) const fn is_received_answer(self) -> bool {
         self.0 & Self::ANSWER.received().0 != 0
     }
 }

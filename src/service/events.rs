@@ -58,7 +58,9 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
             self.warn_of_loss(&event);
         }
         match &mut self.handler {
-            Some(handler) => drop(scope.shared.attempt(self.task, || handler(scope, event))),
+            Some(handler) => {
+                drop(scope.shared.call_application(self.task, || handler(scope, event)))
+            }
             None if is_loss => {}
             None => self.log(&event),
         }

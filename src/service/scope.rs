@@ -303,7 +303,7 @@ impl<'scope> Scope<'scope, '_> {
         let shared = self.shared;
         let running = shared.tasks.enter(task);
         thread.run(move || {
-            shared.attempt(task, work);
+            shared.call_application(task, work);
             drop(running);
         });
     }

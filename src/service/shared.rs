@@ -79,7 +79,7 @@ impl SharedServiceState {
 
     /// Calls the application's code. Its error or panic stops the service. Returns the payload of a
     /// panic.
-    pub(super) fn attempt(
+    pub(super) fn call_application(
         &self,
         task: Task,
         work: impl FnOnce() -> Result<(), BoxError>,

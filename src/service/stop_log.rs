@@ -8,7 +8,7 @@ use crate::service::watchdog::SLOW_PEER_TIMEOUT;
 use crate::threads::drain::DrainWaits;
 
 /// A stop that is shorter than this logs only its beginning.
-const FIRST_LINE: Duration = Duration::from_secs(2);
+const FIRST_LINE_DELAY: Duration = Duration::from_secs(2);
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct StopLog<'a> {
@@ -29,7 +29,11 @@ impl<'a> StopLog<'a> {
             "stopping"
         });
         let now = Instant::now();
-        Self { shared, line_due: now + FIRST_LINE, warning_due: usual_time.map(|time| now + time) }
+        Self {
+            shared,
+            line_due: now + FIRST_LINE_DELAY,
+            warning_due: usual_time.map(|time| now + time),
+        }
     }
 
     /// Logs the lines that are due.

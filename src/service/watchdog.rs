@@ -19,7 +19,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::id::Pid;
-use crate::threads::drain::{BlockingPeer, TIME_TO_RETURN};
+use crate::threads::drain::{BlockingPeer, PEER_RESTART_TIME};
 
 /// A stop that waits for nothing but a dead peer thus ends before Docker's default of 10 s.
 pub(crate) const NO_PROGRESS_TIMEOUT: Duration = Duration::from_secs(8);
@@ -33,7 +33,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long the server goes on after the stop has given up, so that it can still send the declines
 /// of the questions that nobody has read.
-pub(crate) const LAST_DECLINES: Duration = Duration::from_millis(500);
+pub(crate) const LAST_DECLINES_TIME: Duration = Duration::from_millis(500);
 
 /// How long tasks get to end once every `send` and `ask` fails, or once the state is saved. The
 /// server needs as long for its last frames.
@@ -92,7 +92,7 @@ impl fmt::Display for GiveUpCause {
             Self::AwayPeer(peer) => write!(
                 f,
                 "after {no_progress} s, peer {peer} is still away, or has been back for less than {} s",
-                TIME_TO_RETURN.as_secs()
+                PEER_RESTART_TIME.as_secs()
             ),
             Self::Goodbyes => {
                 write!(f, "only goodbyes and optional messages were left after {no_progress} s")
@@ -258,7 +258,7 @@ impl Watchdog {
         if is_busy && self.fixed_timeout.is_none() {
             self.busy_at = self.now;
         }
-        let stuck_at = self.busy_at.max(gave_up_at + LAST_DECLINES) + GRACE;
+        let stuck_at = self.busy_at.max(gave_up_at + LAST_DECLINES_TIME) + GRACE;
         self.now - step < stuck_at && stuck_at <= self.now
     }
 }

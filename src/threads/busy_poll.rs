@@ -35,10 +35,10 @@ const POLL_TIME: Duration = Duration::from_micros(250);
 const LONG_WAIT: Duration = Duration::from_micros(600);
 
 /// What it costs to wake a thread.
-const WAKE_UP: Duration = Duration::from_micros(20);
+const WAKE_UP_COST: Duration = Duration::from_micros(20);
 
-/// Polling may waste at most `1 / PARTS` of the thread's time.
-const PARTS: u32 = 128;
+/// Polling may waste at most `1 / WASTE_DIVISOR` of the thread's time.
+const WASTE_DIVISOR: u32 = 128;
 
 /// The largest credit that the thread can build up, as polling time that it may waste. The credit
 /// keeps a brief delay on the machine from stopping the polling. No single poll is charged more
@@ -56,8 +56,8 @@ pub(crate) struct BusyPoller {
     was_wait_short: bool,
     /// The time from which the thread may poll again, which also serves as the account of waste and
     /// savings. Wasted time moves it later, and saved time moves it earlier, each multiplied by
-    /// `PARTS`. A time in the past is a credit.
-    pauses_until: Time,
+    /// `WASTE_DIVISOR`. A time in the past is a credit.
+    may_poll_at: Time,
 }
 
 impl BusyPoller {
@@ -77,7 +77,7 @@ impl BusyPoller {
     /// method yields the processor and returns `true`.
     pub(crate) fn stays_awake(&mut self, now: Time) -> bool {
         let waited = now - *self.since.get_or_insert(now);
-        let may_poll = self.mode == BusyPoll::Adaptive && now >= self.pauses_until;
+        let may_poll = self.mode == BusyPoll::Adaptive && now >= self.may_poll_at;
         if may_poll && self.was_wait_short && waited < POLL_TIME {
             self.is_polling = true;
             thread::yield_now();
@@ -92,11 +92,11 @@ impl BusyPoller {
             return;
         }
         self.is_polling = false;
-        let account = self.pauses_until.max(now.saturating_sub(RESERVE * PARTS));
-        self.pauses_until = if lasted < POLL_TIME {
-            account.saturating_sub(WAKE_UP * PARTS)
+        let account = self.may_poll_at.max(now.saturating_sub(RESERVE * WASTE_DIVISOR));
+        self.may_poll_at = if lasted < POLL_TIME {
+            account.saturating_sub(WAKE_UP_COST * WASTE_DIVISOR)
         } else {
-            account + lasted.min(RESERVE) * PARTS
+            account + lasted.min(RESERVE) * WASTE_DIVISOR
         };
     }
 }

@@ -1,7 +1,7 @@
 //! The deadline of a drain, and what a draining server waits for.
 //!
 //! `Server::drain` has a fixed deadline. By default, the drain of a `Service` has none: the service
-//! keeps [asking](super::request::OutputRequest::Watch) for the server's [`DrainWaits`], and sets a deadline
+//! keeps [asking](super::request::OutputRequest::ReportWaits) for the server's [`DrainWaits`], and sets a deadline
 //! only when it gives up.
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::time::Time;
 ///
 /// The wait is short because, when a whole cluster stops at once, it delays the moment at which
 /// each service saves its state. A process manager could kill the service before that moment.
-pub(crate) const TIME_TO_RETURN: Duration = Duration::from_secs(2);
+pub(crate) const PEER_RESTART_TIME: Duration = Duration::from_secs(2);
 
 /// The deadlines of a drain that has begun. They limit every later wait of the server.
 pub(super) struct DrainDeadlines {
@@ -66,7 +66,7 @@ pub(crate) enum PeerActivity {
     Running,
     /// The peer drains or shuts down, so only its next process can take a message.
     Stopping,
-    /// The peer is away. A peer that has been present or stopping for less than `TIME_TO_RETURN`
+    /// The peer is away. A peer that has been present or stopping for less than `PEER_RESTART_TIME`
     /// also counts as away, because it may be in a crash loop.
     Away,
 }
@@ -88,7 +88,7 @@ impl DrainDeadlines {
             times_out_at: now + timeout,
             has_timed_out: false,
             is_fixed: fixed.is_some(),
-            lingers_until: now + if fixed.is_some() { timeout / 4 } else { TIME_TO_RETURN },
+            lingers_until: now + if fixed.is_some() { timeout / 4 } else { PEER_RESTART_TIME },
             _placeholder: placeholder,
         }
     }
@@ -96,8 +96,8 @@ impl DrainDeadlines {
     /// Returns the time at which an outbox must stop waiting for a peer. `since` is the time at
     /// which the peer went away or began to exit.
     pub(super) fn outbox_waits_until(&self, since: Time) -> Time {
-        let time_to_return = if self.is_fixed { Duration::ZERO } else { TIME_TO_RETURN };
-        self.lingers_until.max(since + time_to_return)
+        let restart_time = if self.is_fixed { Duration::ZERO } else { PEER_RESTART_TIME };
+        self.lingers_until.max(since + restart_time)
     }
 
     /// Postpones the drain's deadlines by the length of a suspension of this process, because the

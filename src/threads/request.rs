@@ -25,7 +25,7 @@ pub(crate) enum OutputRequest {
     },
     /// Asks which peers a draining server waits for. The `Duration` is the time since the previous
     /// request of this kind, and the output thread adds it to the measured waits.
-    Watch(Duration, Sender<DrainWaits>),
+    ReportWaits(Duration, Sender<DrainWaits>),
     /// Sets the deadline of a drain that was started without a timeout. The `Duration` counts from
     /// when the output thread handles the request.
     LimitDrain(Duration),

@@ -6,7 +6,7 @@ use std::sync::Once;
 
 /// The size in bytes of the block that `keep_freed_memory` allocates and frees. Afterwards, glibc
 /// keeps freed blocks up to this size for reuse.
-const LARGE: usize = 4 * 1024 * 1024;
+const LARGE_BLOCK_BYTES: usize = 4 * 1024 * 1024;
 
 /// Raises glibc's limits for returning memory to the system.
 ///
@@ -30,7 +30,7 @@ pub(crate) fn keep_freed_memory() {
 /// because libzmq uses `malloc` even if the program has replaced the global allocator.
 #[allow(unsafe_code, reason = "safe code can call only the global allocator")]
 fn free_large_block() {
-    let layout = Layout::new::<[u8; LARGE]>();
+    let layout = Layout::new::<[u8; LARGE_BLOCK_BYTES]>();
     // SAFETY: the size of the layout is not zero.
     let block = unsafe { System.alloc(layout) };
     // The optimizer would otherwise remove an allocation that nothing uses.

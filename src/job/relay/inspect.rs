@@ -15,7 +15,7 @@ impl<S> JobRelay<S> {
     /// pending. This simulates a race in `JobRelay::wait`, in which an event and an envelope both
     /// arrive just after the check for events.
     pub(in crate::job) fn wake_for_envelope(&self) -> Option<WakeupReason> {
-        self.network.inbox.try_recv().ok().map(WakeupReason::Envelope)
+        self.server_mailbox.inbox.try_recv().ok().map(WakeupReason::Envelope)
     }
 
     /// Returns the sender of the closure's inbox, unless that is closed.

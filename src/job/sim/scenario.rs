@@ -8,7 +8,7 @@ use fastrand::Rng;
 
 use crate::id::Pid;
 use crate::job::credits::WINDOW;
-use crate::job::protocol::{BLAME_TIME, SENT_DELAY};
+use crate::job::protocol::{ROOT_CAUSE_TIMEOUT, SENT_DELAY};
 use crate::job::roster::CRASH_TIMEOUT;
 use crate::message::Recipient;
 use crate::time::Time;
@@ -207,7 +207,7 @@ impl Scenario {
             Server::plain(vec![source], Style::Forward, to(sink)),
             Server::plain(vec![middle], Style::SendFirst, Vec::new()),
         ];
-        let fault = Fault::Error(5, BLAME_TIME / 3);
+        let fault = Fault::Error(5, ROOT_CAUSE_TIMEOUT / 3);
         servers[0].faults.push(Some(fault));
         servers[2].reading = Reading::Counting;
         let expectation = Expectation::Blame(source, fault);
@@ -412,7 +412,7 @@ impl Scenario {
 
     /// Draws a fault that is certain to strike this server.
     fn draw_fault(&self, pid: Pid, random: &mut Rng) -> Fault {
-        let longest_cleanup = if random.bool() { SENT_DELAY * 2 } else { BLAME_TIME / 3 };
+        let longest_cleanup = if random.bool() { SENT_DELAY * 2 } else { ROOT_CAUSE_TIMEOUT / 3 };
         let cleanup = up_to(longest_cleanup, random);
         let steps = if random.bool() { 0 } else { random.u32(..30) };
         let mut faults = vec![

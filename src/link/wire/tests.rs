@@ -125,7 +125,7 @@ fn received_envelopes_show_their_options_and_roles() {
         for (received, sent) in received.iter().zip(&sent) {
             assert_eq!(received.delivery, sent.delivery);
             assert_eq!(received.is_question(), sent.is_question());
-            assert_eq!(received.role.answers(), sent.role == EnvelopeRole::ANSWER);
+            assert_eq!(received.role.is_received_answer(), sent.role == EnvelopeRole::ANSWER);
             assert_eq!(received.role.to_wire(), 0, "a received role is not sent again");
         }
     });

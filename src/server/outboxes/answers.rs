@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crossbeam_channel::{Sender, TrySendError};
 
-use crate::message::{Envelope, detach};
+use crate::message::{Envelope, copy_if_small};
 use crate::sync::Mutex;
 
 /// The outbox accepts any number of answers while they total fewer bytes than this.
@@ -69,7 +69,7 @@ impl AnswerOutbox {
         if has_many {
             // Beyond `min_answers`, only the byte limit bounds the memory, and it counts the
             // answer's own length. So copy a small answer, which may be a slice of a large batch.
-            answer.msg = detach(&answer.msg);
+            answer.msg = copy_if_small(&answer.msg);
         }
         let size = size_of::<Envelope>() + answer.msg.len();
         self.channel.try_send(answer)?;

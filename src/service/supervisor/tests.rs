@@ -86,7 +86,7 @@ fn code_that_outlives_its_server_gets_only_the_time_of_a_failed_service() {
     assert_eq!(next_alarm(driver, NO_PROGRESS_TIMEOUT * 2), None);
 
     stage.shared.server.begin_shutdown();
-    assert!(!stage.shared.server.outlasts(BOUND));
+    assert!(!stage.shared.server.is_running_after(BOUND));
     let gives_up = WatchdogAlarm::GiveUp(GiveUpCause::CodeAfterFailure(NO_PROGRESS_TIMEOUT));
     assert_eq!(next_alarm(driver, HOUR), Some((NO_PROGRESS_TIMEOUT, gives_up)));
 }

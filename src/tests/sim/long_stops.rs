@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::plan::{HEARTBEAT, LINGER, NO_PROGRESS_TIMEOUT, SLOW_PEER_TIMEOUT, TIME_TO_RETURN};
+use super::plan::{HEARTBEAT, LINGER, NO_PROGRESS_TIMEOUT, PEER_RESTART_TIME, SLOW_PEER_TIMEOUT};
 use super::site::{ONE, STEP, Site, THREE, TWO, kib};
 use crate::id::Pid;
 use crate::link::OnOutage;
@@ -159,7 +159,7 @@ fn a_peer_that_shuts_down_without_a_drain_gets_a_minute_too() {
     site.send(THREE, Envelope::to(ONE, "this fills the inbox"));
     site.send(THREE, Envelope::to(ONE, "result"));
     site.end(THREE, Ending::Shutdown);
-    site.run_for(TIME_TO_RETURN + HEARTBEAT, |_| {});
+    site.run_for(PEER_RESTART_TIME + HEARTBEAT, |_| {});
     site.drain_as_service(TWO);
     site.send(TWO, Envelope::to(THREE, "result"));
     site.end(TWO, Ending::Shutdown);
@@ -268,7 +268,7 @@ fn a_peer_that_has_come_back_gets_calls_again() {
     site.kill(THREE);
     site.run_for(HEARTBEAT, |_| {});
     let results = call(site, THREE);
-    site.run_for(TIME_TO_RETURN, |_| {});
+    site.run_for(PEER_RESTART_TIME, |_| {});
     assert_matches!(result(&results), Err(NoAnswer::PeerGone { .. }));
     site.start(THREE);
     site.run_for(HEARTBEAT, |_| {});
@@ -284,7 +284,7 @@ fn calls_wait_two_seconds_in_each_absence_of_each_peer() {
     let site = &mut stop_with_tasks(10);
     site.kill(ONE);
     let _in_vain = call(site, ONE);
-    for downtime in [HEARTBEAT, HEARTBEAT, TIME_TO_RETURN + HEARTBEAT] {
+    for downtime in [HEARTBEAT, HEARTBEAT, PEER_RESTART_TIME + HEARTBEAT] {
         site.run_for(HEARTBEAT * 3, |_| {});
         site.read(TWO, 1);
         site.end(THREE, Ending::Shutdown);
@@ -293,7 +293,7 @@ fn calls_wait_two_seconds_in_each_absence_of_each_peer() {
         site.run_for(downtime, |_| {});
         site.start(THREE);
         site.run_for(HEARTBEAT, |site| answer(site, THREE));
-        assert_eq!(result(&results).is_ok(), downtime < TIME_TO_RETURN);
+        assert_eq!(result(&results).is_ok(), downtime < PEER_RESTART_TIME);
     }
 }
 
@@ -328,10 +328,10 @@ fn an_outbox_waits_two_seconds_in_each_absence_of_a_peer() {
         fill_outbox(site);
         site.read(THREE, 1);
     };
-    for downtime in [HEARTBEAT, HEARTBEAT, TIME_TO_RETURN + HEARTBEAT] {
+    for downtime in [HEARTBEAT, HEARTBEAT, PEER_RESTART_TIME + HEARTBEAT] {
         site.run_for(LINGER + HEARTBEAT, work);
         restart(site, THREE, downtime, work);
-        assert_eq!(site.returned(TWO, THREE) == 0, downtime < TIME_TO_RETURN);
+        assert_eq!(site.returned(TWO, THREE) == 0, downtime < PEER_RESTART_TIME);
     }
 }
 
@@ -379,7 +379,7 @@ fn a_call_in_a_service_with_a_fixed_timeout_waits_longer_than_two_seconds_for_an
     site.drain_as_service_with(TWO, Some(LONG));
     site.run_for(HEARTBEAT, |_| {});
     let results = call(site, THREE);
-    site.run_for(TIME_TO_RETURN * 5, |_| {});
+    site.run_for(PEER_RESTART_TIME * 5, |_| {});
     site.start(THREE);
     site.run_for(HEARTBEAT * 2, |site| answer(site, THREE));
     result(&results).unwrap();

@@ -101,7 +101,7 @@ pub(super) fn is_forwarded(envelope: &Envelope) -> bool {
 
 /// Whether an envelope is an answer, sent or received.
 pub(super) fn is_answer(envelope: &Envelope) -> bool {
-    envelope.role == EnvelopeRole::ANSWER || envelope.role.answers()
+    envelope.role == EnvelopeRole::ANSWER || envelope.role.is_received_answer()
 }
 
 /// Turns the message of an answer into a decline of the question. Only the first byte changes, so

@@ -13,7 +13,7 @@ use super::supervisor::Supervisor;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::conclusion::EndingConclusion;
-use crate::service::watchdog::{ApplicationState, GiveUpCause, LAST_DECLINES};
+use crate::service::watchdog::{ApplicationState, GiveUpCause, LAST_DECLINES_TIME};
 use crate::tests::fixtures::{ms, process};
 use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
@@ -127,7 +127,7 @@ impl Site {
         let now = self.now;
         let running = self.running(pid);
         running.has_drained = true;
-        running.server.drain(stop_timeout.map(|timeout| timeout + LAST_DECLINES));
+        running.server.drain(stop_timeout.map(|timeout| timeout + LAST_DECLINES_TIME));
         let requests = running.server.requests.clone();
         running.supervisor = Some(Supervisor::new(requests, stop_timeout, now));
     }

@@ -6,7 +6,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 
 use super::plan::NEVER;
 use crate::service::watchdog::{
-    ApplicationState, GiveUpCause, LAST_DECLINES, Watchdog, WatchdogAlarm,
+    ApplicationState, GiveUpCause, LAST_DECLINES_TIME, Watchdog, WatchdogAlarm,
 };
 use crate::threads::drain::DrainWaits;
 use crate::threads::request::OutputRequest;
@@ -19,7 +19,7 @@ pub(super) struct Supervisor {
     watchdog: Watchdog,
     requests: Sender<OutputRequest>,
     asked_at: Time,
-    /// The open `OutputRequest::Watch`, if any: the time step that it reported, and the channel on which
+    /// The open `OutputRequest::ReportWaits`, if any: the time step that it reported, and the channel on which
     /// the output thread will reply.
     pending: Option<(Duration, Receiver<DrainWaits>)>,
 }
@@ -49,7 +49,7 @@ impl Supervisor {
         if now >= self.due() {
             let step = (now - self.asked_at).min(STEP * 2);
             let (reply, waits) = bounded(1);
-            self.requests.send(OutputRequest::Watch(step, reply)).expect("the server runs");
+            self.requests.send(OutputRequest::ReportWaits(step, reply)).expect("the server runs");
             self.asked_at = now;
             self.pending = Some((step, waits));
         }
@@ -62,7 +62,7 @@ impl Supervisor {
         let alarm = self.watchdog.poll(*step, application, &waits.blocking_peers);
         self.pending = None;
         let Some(WatchdogAlarm::GiveUp(cause)) = alarm else { return None };
-        let limit = if application.has_ended { Duration::ZERO } else { LAST_DECLINES };
+        let limit = if application.has_ended { Duration::ZERO } else { LAST_DECLINES_TIME };
         self.requests.send(OutputRequest::LimitDrain(limit)).expect("the server runs");
         Some((cause, limit))
     }

@@ -13,7 +13,7 @@ use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, EnvelopeRole};
 use crate::no_answer::NoAnswer;
 use crate::threads::clock::FOREVER;
-use crate::threads::drain::TIME_TO_RETURN;
+use crate::threads::drain::PEER_RESTART_TIME;
 use crate::time::Time;
 
 pub(crate) type CallResult = Result<Envelope, NoAnswer>;
@@ -176,10 +176,10 @@ impl CallRoute {
     }
 
     /// Returns whether the call has a candidate that it may still wait for. During a drain without
-    /// a fixed deadline, a candidate that has been absent for `TIME_TO_RETURN` no longer counts.
+    /// a fixed deadline, a candidate that has been absent for `PEER_RESTART_TIME` no longer counts.
     pub(super) fn expects_candidate(&self, peers: &Callees) -> bool {
         let mut awaited = self.candidates.iter().filter(|pid| self.waits_for(**pid, peers));
-        awaited.any(|pid| peers.get(pid).is_some_and(|peer| peer.absent_for < TIME_TO_RETURN))
+        awaited.any(|pid| peers.get(pid).is_some_and(|peer| peer.absent_for < PEER_RESTART_TIME))
     }
 
     /// Returns the error for a call that has no ready candidate, or `None` if any candidate is

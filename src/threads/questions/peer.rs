@@ -45,10 +45,10 @@ pub(super) struct Callee {
     /// The process that has closed its inbox or left for good, and the newest serial number at that
     /// time. No successor of that process is expected, so the calls up to that serial number do not
     /// wait for this peer. The field is cleared when the peer comes up again.
-    pub(super) last_process: Option<(Incarnation, u64)>,
+    pub(super) final_process: Option<(Incarnation, u64)>,
     /// How long the peer has been absent during a drain without a fixed deadline. The peer counts
-    /// as absent while it is not ready for questions, or is listed in `CallTable::missed`. Calls stop
-    /// waiting for the peer once this time reaches `TIME_TO_RETURN`.
+    /// as absent while it is not ready for questions, or is listed in `CallTable::unresponsive`. Calls stop
+    /// waiting for the peer once this time reaches `PEER_RESTART_TIME`.
     pub(super) absent_for: Duration,
     pub(super) in_flight: InFlightQuestions,
 }
@@ -75,7 +75,7 @@ impl Callee {
     /// for good or has closed its inbox. Returns `None` if the peer is merely away. Call this only
     /// for a peer that cannot take the question now.
     pub(super) fn error_for(&self, pid: Pid, call: CallId) -> Option<NoAnswer> {
-        if self.last_process.is_some_and(|(_, serial)| call.serial <= serial) {
+        if self.final_process.is_some_and(|(_, serial)| call.serial <= serial) {
             return Some(NoAnswer::PeerGone { pid, diagnosis: None, may_have_run: false });
         }
         let is_closed =

@@ -16,7 +16,7 @@ use crate::text::shortened;
 /// The bit of a question's number that marks an answer as a refusal or a decline. This build never
 /// sets the bit in a question. An older build may set it, and could then mistake a refusal for the
 /// answer to another call, but only if one of the two calls has stayed open for 2³¹ further calls.
-pub(crate) const FLAG: u32 = 1 << 31;
+pub(crate) const REFUSAL_BIT: u32 = 1 << 31;
 
 /// The longest reason, in bytes.
 const MAX_REASON: usize = 1024;
@@ -37,7 +37,7 @@ impl AnswerKind {
     /// answered, refused or declined.
     pub(crate) fn of(answer: &Envelope) -> (u32, Self) {
         let number = QuestionId::of(answer).number;
-        let kind = if number & FLAG == 0 {
+        let kind = if number & REFUSAL_BIT == 0 {
             Self::Answered
         } else if answer.msg.starts_with(&DECLINED) {
             Self::Declined
@@ -45,7 +45,7 @@ impl AnswerKind {
             let reason = &answer.msg[..answer.msg.len().min(MAX_REASON)];
             Self::Refused { reason: String::from_utf8_lossy(reason).into_owned() }
         };
-        (number & !FLAG, kind)
+        (number & !REFUSAL_BIT, kind)
     }
 }
 
@@ -53,7 +53,7 @@ impl AnswerKind {
 /// to refuse, or [`DECLINED`] to decline.
 pub(crate) fn reply(question: &Envelope, msg: Bytes) -> Envelope {
     let mut reply = question.reply(msg);
-    reply.msg_id ^= i64::from(FLAG);
+    reply.msg_id ^= i64::from(REFUSAL_BIT);
     reply
 }
 

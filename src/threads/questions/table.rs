@@ -27,7 +27,7 @@ use crate::event::ReturnReason;
 use crate::id::{Incarnation, Pid};
 use crate::message::{DeliveryOptions, Envelope, Recipient};
 use crate::no_answer::NoAnswer;
-use crate::threads::drain::TIME_TO_RETURN;
+use crate::threads::drain::PEER_RESTART_TIME;
 use crate::threads::request::OutputRequest;
 use crate::time::Time;
 
@@ -92,9 +92,9 @@ pub(crate) struct CallTable {
     waits_for_peers: bool,
     /// The peers at which a call has timed out, or has failed with `PeerGone` although it was
     /// willing to wait. A peer leaves the set when it answers or refuses a question. `None` until
-    /// the first [`watch`](Self::watch), because only a drain without a fixed deadline needs the
+    /// the first [`advance_absences`](Self::advance_absences), because only a drain without a fixed deadline needs the
     /// set.
-    missed: Option<BTreeSet<Pid>>,
+    unresponsive: Option<BTreeSet<Pid>>,
     /// The sets whose results the application still wants.
     sets: BTreeSet<CallSetId>,
     /// When each open call of a set times out. Calls of `ask` are not listed, because their own
@@ -139,7 +139,7 @@ impl CallTable {
             peers: peers.iter().map(|pid| (*pid, Callee::default())).collect(),
             backlog: CallBacklog::default(),
             waits_for_peers: true,
-            missed: None,
+            unresponsive: None,
             sets: BTreeSet::new(),
             timeouts: BTreeSet::new(),
             alarm: Time::NEVER,
@@ -154,7 +154,7 @@ impl CallTable {
         }
     }
 
-    pub(crate) fn lists(&self, peer: Pid) -> bool {
+    pub(crate) fn has_peer(&self, peer: Pid) -> bool {
         self.peers.contains_key(&peer)
     }
 
@@ -277,7 +277,7 @@ impl CallTable {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
         peer.status = CalleeStatus::Up(process);
         peer.session = session;
-        peer.last_process = None;
+        peer.final_process = None;
         self.backlog.wake_all();
     }
 
@@ -399,7 +399,7 @@ impl CallTable {
     }
 
     /// Passes an answer to its call. Drops the answer if the question is no longer open.
-    pub(crate) fn answer(&mut self, mut answer: Envelope) {
+    pub(crate) fn handle_answer(&mut self, mut answer: Envelope) {
         // Clear the delivery options that the answering server has set, so that they do not apply
         // if the application forwards the answer.
         answer.delivery = DeliveryOptions::NONE;
@@ -469,24 +469,24 @@ impl CallTable {
 
     /// Adds `step` to the time for which each absent peer has been absent. This runs periodically
     /// during a drain without a fixed deadline, in which calls wait for an absent peer only for
-    /// `TIME_TO_RETURN`.
-    pub(crate) fn watch(&mut self, step: Duration) {
-        let missed = self.missed.get_or_insert_default();
+    /// `PEER_RESTART_TIME`.
+    pub(crate) fn advance_absences(&mut self, step: Duration) {
+        let unresponsive = self.unresponsive.get_or_insert_default();
         for (pid, peer) in &mut self.peers {
-            // A peer in `missed` counts as absent until it answers, even if it is ready. Otherwise,
+            // A peer in `unresponsive` counts as absent until it answers, even if it is ready. Otherwise,
             // if a peer crashed at every question, a call for each message in this server's inbox
             // could wait for that peer anew.
-            let is_present = peer.ready_process().is_some() && !missed.contains(pid);
+            let is_present = peer.ready_process().is_some() && !unresponsive.contains(pid);
             let before = peer.absent_for;
             peer.absent_for = if is_present { Duration::ZERO } else { before + step };
-            if before < TIME_TO_RETURN && peer.absent_for >= TIME_TO_RETURN {
+            if before < PEER_RESTART_TIME && peer.absent_for >= PEER_RESTART_TIME {
                 self.backlog.wake_all();
             }
         }
     }
 
     /// Names the peers that calls are waiting for, as in "peer 3 and peer 4".
-    pub(crate) fn awaited_peers(&self) -> Option<String> {
+    pub(crate) fn describe_awaited_peers(&self) -> Option<String> {
         let heads = self.backlog.parked.keys().take(self.work_budget);
         let wanted = heads.filter_map(|it| self.calls.get(&it.call())?.awaited_peer(&self.peers));
         let asked = self.peers.iter().filter(|(_, peer)| !peer.in_flight.is_empty());
@@ -576,7 +576,7 @@ impl CallTable {
         // timeout may still hold the next one.
         let number = loop {
             let number = self.next_number;
-            self.next_number = number.wrapping_add(NUMBER_STEP) & !refusal::FLAG;
+            self.next_number = number.wrapping_add(NUMBER_STEP) & !refusal::REFUSAL_BIT;
             if peer.in_flight.call(number).is_none() {
                 break number;
             }
@@ -648,9 +648,9 @@ impl CallTable {
     /// Stops the open calls from waiting for a successor of this process.
     fn expect_no_successor(&mut self, pid: Pid, process: Incarnation) {
         let Some(peer) = self.peers.get_mut(&pid) else { return };
-        let is_known = peer.last_process.is_some_and(|(last, _)| last == process);
+        let is_known = peer.final_process.is_some_and(|(last, _)| last == process);
         if !is_known && !peer.has_replaced(process) {
-            peer.last_process = Some((process, self.next_serial));
+            peer.final_process = Some((process, self.next_serial));
         }
         self.backlog.wake_all();
     }
@@ -668,15 +668,15 @@ impl CallTable {
             error
                 .diagnose(|pid| Some(Diagnosis::new(pid, call.route.condition(pid, &self.peers)?)));
         }
-        if let (Some(missed), Some(result)) = (&mut self.missed, &result) {
+        if let (Some(unresponsive), Some(result)) = (&mut self.unresponsive, &result) {
             // A call with `fail_fast` expects that peers may be gone, and has not waited for them.
-            // Its `PeerGone` error therefore does not add the peer to `missed`.
+            // Its `PeerGone` error therefore does not add the peer to `unresponsive`.
             let has_waited = call.route.on_absence == OnAbsence::Wait;
             match *result {
-                Ok(ref answer) => _ = missed.remove(&answer.from),
-                Err(NoAnswer::Refused { pid, .. }) => _ = missed.remove(&pid),
-                Err(NoAnswer::TimedOut { pid, .. }) => _ = missed.insert(pid),
-                Err(NoAnswer::PeerGone { pid, .. }) if has_waited => _ = missed.insert(pid),
+                Ok(ref answer) => _ = unresponsive.remove(&answer.from),
+                Err(NoAnswer::Refused { pid, .. }) => _ = unresponsive.remove(&pid),
+                Err(NoAnswer::TimedOut { pid, .. }) => _ = unresponsive.insert(pid),
+                Err(NoAnswer::PeerGone { pid, .. }) if has_waited => _ = unresponsive.insert(pid),
                 Err(_) => {}
             }
         }

@@ -9,7 +9,7 @@ use crate::event::ReturnReason;
 use crate::id::Incarnation;
 use crate::no_answer::NoAnswer;
 use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
-use crate::threads::drain::TIME_TO_RETURN;
+use crate::threads::drain::PEER_RESTART_TIME;
 use crate::threads::request::OutputRequest;
 
 const MAX_IN_FLIGHT: usize = CallLimits::DEFAULT.max_in_flight;
@@ -87,7 +87,7 @@ impl Bench {
     }
 
     fn receive(&self, from: Pid, answer: Envelope) {
-        self.table().answer(Envelope { from, ..answer });
+        self.table().handle_answer(Envelope { from, ..answer });
     }
 
     fn decline(&self, from: Pid, question: &Envelope) {
@@ -217,10 +217,10 @@ fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() 
     }
 }
 
-/// Lets the peer stay for [`TIME_TO_RETURN`] of a stop, and then go away. Returns whether a call
+/// Lets the peer stay for [`PEER_RESTART_TIME`] of a stop, and then go away. Returns whether a call
 /// waits for it.
 fn stop_waits_for_restart(bench: &Bench) -> bool {
-    bench.table().watch(TIME_TO_RETURN);
+    bench.table().advance_absences(PEER_RESTART_TIME);
     bench.table().handle_peer_gone(PEER);
     bench.ask(&[PEER]).is_empty()
 }
@@ -236,7 +236,7 @@ fn only_a_timeout_within_a_stop_counts_as_an_absence() {
     for is_stopping in [false, true] {
         let bench = Bench::new();
         if is_stopping {
-            bench.table().watch(ms(100));
+            bench.table().advance_absences(ms(100));
         }
         time_out_call(&bench);
         assert_eq!(stop_waits_for_restart(&bench), !is_stopping);
@@ -247,11 +247,11 @@ fn only_a_timeout_within_a_stop_counts_as_an_absence() {
 fn a_call_that_finds_its_peer_gone_prolongs_the_absence_in_a_stop_unless_it_fails_fast() {
     for on_absence in [OnAbsence::Wait, OnAbsence::Fail] {
         let mut bench = Bench::new();
-        bench.table().watch(ms(100));
+        bench.table().advance_absences(ms(100));
         bench.on_absence = on_absence;
         bench.table().handle_peer_gone(PEER);
         let result = bench.ask(&[PEER]);
-        bench.table().watch(TIME_TO_RETURN);
+        bench.table().advance_absences(PEER_RESTART_TIME);
         assert_matches!(error(&result), NoAnswer::PeerGone { .. });
 
         bench.bring_up(PEER, SECOND);
@@ -261,16 +261,16 @@ fn a_call_that_finds_its_peer_gone_prolongs_the_absence_in_a_stop_unless_it_fail
 }
 
 #[test]
-fn an_answer_or_a_refusal_ends_the_absence_of_a_missed_peer() {
+fn an_answer_or_a_refusal_ends_the_absence_of_an_unresponsive_peer() {
     let answer = |question: &Envelope| question.reply("pong");
     let refuse = |question: &Envelope| refusal::reply(question, "no".into());
     for respond in [answer, refuse] {
         let bench = Bench::new();
-        bench.table().watch(ms(100));
+        bench.table().advance_absences(ms(100));
         time_out_call(&bench);
         let result = bench.ask(&[PEER]);
         let response = respond(&bench.send_one());
-        bench.table().answer(Envelope { from: PEER, ..response });
+        bench.table().handle_answer(Envelope { from: PEER, ..response });
         assert!(!result.is_empty());
         assert!(stop_waits_for_restart(&bench));
     }

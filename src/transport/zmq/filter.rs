@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use super::socket::ZmqSocket;
 
 /// The IPv4 networks that the internet does not route, with the lengths of their prefixes.
-const IPV4: [(Ipv4Addr, u32); 13] = [
+const NON_PUBLIC_IPV4: [(Ipv4Addr, u32); 13] = [
     (Ipv4Addr::new(0, 0, 0, 0), 8),       // "this network"
     (Ipv4Addr::new(10, 0, 0, 0), 8),      // private
     (Ipv4Addr::new(100, 64, 0, 0), 10),   // shared, as behind a carrier's NAT
@@ -31,7 +31,7 @@ const IPV4: [(Ipv4Addr, u32); 13] = [
 /// The IPv6 networks that the internet does not route, with the lengths of their prefixes.
 /// `64:ff9b::/96` is missing on purpose, because a NAT64 gateway maps all public IPv4 addresses
 /// into that network.
-const IPV6: [(Ipv6Addr, u32); 6] = [
+const NON_PUBLIC_IPV6: [(Ipv6Addr, u32); 6] = [
     (Ipv6Addr::LOCALHOST, 128),
     (Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0), 32), // documentation
     (Ipv6Addr::new(0x3fff, 0, 0, 0, 0, 0, 0, 0), 20),     // documentation
@@ -52,7 +52,7 @@ pub(super) fn refuse_public_addresses(socket: &mut ZmqSocket, local: SocketAddr)
             socket.accept_from(&format!("{network}/{prefix}"))?;
         }
     } else {
-        for (network, prefix) in IPV4 {
+        for (network, prefix) in NON_PUBLIC_IPV4 {
             socket.accept_from(&format!("{network}/{prefix}"))?;
         }
     }
@@ -62,8 +62,9 @@ pub(super) fn refuse_public_addresses(socket: &mut ZmqSocket, local: SocketAddr)
 /// Returns all admitted networks as an IPv6 socket sees them, where 10.0.0.1 is `::ffff:10.0.0.1`.
 fn ipv6_networks() -> impl Iterator<Item = (Ipv6Addr, u32)> {
     let mapping_bits = Ipv6Addr::BITS - Ipv4Addr::BITS;
-    let mapped = IPV4.map(|(network, prefix)| (network.to_ipv6_mapped(), mapping_bits + prefix));
-    IPV6.into_iter().chain(mapped)
+    let mapped =
+        NON_PUBLIC_IPV4.map(|(network, prefix)| (network.to_ipv6_mapped(), mapping_bits + prefix));
+    NON_PUBLIC_IPV6.into_iter().chain(mapped)
 }
 
 /// Returns whether the filter is the reason why libzmq has failed to accept a connection.

@@ -30,7 +30,7 @@ pub(super) fn of(pid: Pid) -> Vec<u8> {
 
 /// Begins libzmq's handshake on `socket`, and returns whether the other end is server `pid`. Blocks
 /// until the other end answers, but at most for `timeout`.
-pub(super) fn is_listener(pid: Pid, socket: &Socket, timeout: Duration) -> io::Result<bool> {
+pub(super) fn is_expected_server(pid: Pid, socket: &Socket, timeout: Duration) -> io::Result<bool> {
     let mut greeting = GREETING.to_vec();
     greeting.resize(GREETING_LEN, 0);
     stream::write(socket, &mut &greeting[..])?;

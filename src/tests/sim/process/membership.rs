@@ -26,7 +26,8 @@ impl Process {
         let due =
             |link: &&PeerRoute| link.removed_until.is_some_and(|until| healed || now >= until);
         let Some(peer) = self.links.iter().find(due).map(|link| link.peer) else { return };
-        let drained = self.output.logic.as_ref().is_some_and(output::OutputThread::is_drained);
+        let drained =
+            self.output.logic.as_ref().is_some_and(output::OutputThread::are_outboxes_empty);
         let runs = self.input.logic.is_some();
         if self.pending_change.is_none() && runs && drained {
             self.begin_change(peer, Change::Add, now);
@@ -72,7 +73,7 @@ impl Process {
     fn list_counters(&self, also: Option<Pid>) {
         let counts = |link: &&PeerRoute| link.removed_until.is_none() || Some(link.peer) == also;
         let peers: Vec<_> = self.links.iter().filter(counts).map(|link| link.peer).collect();
-        self.shared.counters.list(&peers);
+        self.shared.counters.set_peers(&peers);
     }
 
     /// Whether a peer is about to be added again. Until then, the recipients of a broadcast are

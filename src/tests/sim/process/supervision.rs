@@ -15,7 +15,7 @@ use crate::link::{LingerStage, OutgoingLink};
 use crate::service::watchdog::{ApplicationState, GiveUpCause};
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::plan::{
-    HEARTBEAT, NEVER, NO_PROGRESS_TIMEOUT, SLOW_PEER_TIMEOUT, TIME_TO_RETURN,
+    HEARTBEAT, NEVER, NO_PROGRESS_TIMEOUT, PEER_RESTART_TIME, SLOW_PEER_TIMEOUT,
 };
 use crate::tests::sim::supervisor::Supervisor;
 use crate::threads::output::OutputThread;
@@ -140,7 +140,7 @@ impl Process {
         let supervision = self.app.supervision.as_ref().expect("the service stops");
         let (stage, since) = supervision.stages[&peer];
         stage != LingerStage::Away
-            && self.suspensions.surely_awake(since, now) > TIME_TO_RETURN + HEARTBEAT
+            && self.suspensions.surely_awake(since, now) > PEER_RESTART_TIME + HEARTBEAT
     }
 }
 

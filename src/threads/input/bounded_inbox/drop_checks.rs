@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::time::Time;
 
 /// The shortest time for which the application must read nothing before a drop check is due.
-const MIN_PATIENCE: Duration = Duration::from_secs(1);
+const MIN_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// Schedules the drop checks of an inbox.
 ///
@@ -24,20 +24,20 @@ pub(super) struct DropCheckSchedule {
     /// How long the application has read nothing, counted from `paused_at`.
     pause: Duration,
     /// The length of the pause at which the next check is due.
-    patience: Duration,
+    check_delay: Duration,
 }
 
 impl DropCheckSchedule {
     pub(super) const FIRST: Self =
-        Self { paused_at: None, pause: Duration::ZERO, patience: MIN_PATIENCE };
+        Self { paused_at: None, pause: Duration::ZERO, check_delay: MIN_CHECK_DELAY };
 
     /// Records that the byte limit holds a payload back. Returns whether a check is due.
     pub(super) fn poll(&mut self, now: Time) -> bool {
         let paused_at = *self.paused_at.get_or_insert(now);
         self.pause = now - paused_at;
-        let is_due = self.pause >= self.patience;
+        let is_due = self.pause >= self.check_delay;
         if is_due {
-            self.patience *= 2;
+            self.check_delay *= 2;
         }
         is_due
     }
@@ -45,12 +45,12 @@ impl DropCheckSchedule {
     /// Returns the schedule after the application has read a whole payload, or `None` if it starts
     /// over.
     ///
-    /// The new `patience` is at least 1.5 times the reader's last pause, so another pause of that
-    /// length causes no check. A check doubles `patience` and a read at most halves it, so even
+    /// The new `check_delay` is at least 1.5 times the reader's last pause, so another pause of that
+    /// length causes no check. A check doubles `check_delay` and a read at most halves it, so even
     /// with an irregular reader the checks cannot outnumber the reads for long.
     #[cold]
     pub(super) fn after_read(self) -> Option<Self> {
-        let patience = (self.pause * 3 / 2).max(self.patience / 2);
-        (patience > MIN_PATIENCE).then_some(Self { patience, ..Self::FIRST })
+        let check_delay = (self.pause * 3 / 2).max(self.check_delay / 2);
+        (check_delay > MIN_CHECK_DELAY).then_some(Self { check_delay, ..Self::FIRST })
     }
 }

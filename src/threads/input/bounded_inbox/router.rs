@@ -28,8 +28,8 @@ impl InboxRouter {
     /// time on its sender's clock.
     #[inline]
     pub(super) fn route(&self, mut envelope: Envelope, peer_time: Time) -> Option<Envelope> {
-        if envelope.role.answers() {
-            self.call_table.lock().answer(envelope);
+        if envelope.role.is_received_answer() {
+            self.call_table.lock().handle_answer(envelope);
             return None;
         }
         // The sender's options must not apply if the application forwards the envelope.
@@ -50,10 +50,10 @@ impl InboxRouter {
     ) -> Option<Envelope> {
         let mut calls = self.call_table.lock();
         for envelope in envelopes {
-            if !envelope.role.answers() {
+            if !envelope.role.is_received_answer() {
                 return Some(envelope);
             }
-            calls.answer(envelope);
+            calls.handle_answer(envelope);
         }
         None
     }

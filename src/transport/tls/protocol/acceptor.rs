@@ -135,7 +135,7 @@ impl<Id: Copy + Ord> TlsAcceptor<Id> {
             self.request_lookup(now);
         }
         let slots = self.spare_slots + self.keys.peers.len();
-        while let Some(surplus) = self.admission.surplus(origin, slots) {
+        while let Some(surplus) = self.admission.next_to_evict(origin, slots) {
             self.reject(surplus, Rejection::Handshake);
         }
     }

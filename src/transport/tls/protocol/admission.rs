@@ -81,7 +81,7 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
     }
 
     /// Adds a connection without checking the limit on unauthenticated connections. To enforce the
-    /// limit, the caller must then close the connections that [`surplus`](Self::surplus) returns.
+    /// limit, the caller must then close the connections that [`next_to_evict`](Self::next_to_evict) returns.
     pub(super) fn insert(&mut self, id: Id, source: ConnectionSource, now: Instant) {
         self.sources.insert(id, source);
         let slot = HandshakeSlot { id, deadline: now + ACCEPT_TIMEOUT, is_readable: false };
@@ -100,8 +100,8 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
 
     /// Returns the connection to evict if the pool for `origin` holds more than `slots`
     /// connections.
-    pub(super) fn surplus(&mut self, origin: ConnectionOrigin, slots: usize) -> Option<Id> {
-        self.pool(origin).surplus(slots)
+    pub(super) fn next_to_evict(&mut self, origin: ConnectionOrigin, slots: usize) -> Option<Id> {
+        self.pool(origin).next_to_evict(slots)
     }
 
     /// Returns a connection whose handshake timed out.
@@ -194,7 +194,7 @@ impl<Id: Copy + Ord> HandshakePool<Id> {
 
     /// Returns the connection to evict if the pool holds more than `slots` connections. It picks
     /// the address that has the most connections, and returns that address's oldest connection.
-    fn surplus(&self, slots: usize) -> Option<Id> {
+    fn next_to_evict(&self, slots: usize) -> Option<Id> {
         if self.len <= slots {
             return None;
         }

@@ -84,7 +84,7 @@ fn greeting_a_closed_connection_raises_no_sigpipe() {
         let (socket, other_end) = UnixStream::pair().unwrap();
         let socket = Socket::from(OwnedFd::from(socket));
         drop(other_end);
-        let error = identity::is_listener(PEER, &socket, BOUND).unwrap_err();
+        let error = identity::is_expected_server(PEER, &socket, BOUND).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
     });
 }

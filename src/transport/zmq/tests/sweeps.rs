@@ -27,7 +27,7 @@ impl Bench {
         let open = |_| {
             let mut stream = UnixStream::connect(self.folder.path().join("server")).unwrap();
             let socket = stream.try_clone().unwrap().into();
-            assert!(identity::is_listener(PEER, &socket, BOUND).unwrap());
+            assert!(identity::is_expected_server(PEER, &socket, BOUND).unwrap());
             let ready = b"\x04\x1c\x05READY\x0bSocket-Type\0\0\0\x06DEALER";
             io::Write::write_all(&mut stream, ready).unwrap();
             stream.set_nonblocking(true).unwrap();
