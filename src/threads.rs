@@ -8,12 +8,12 @@
 //! work that is due and never blocks. Because the threads wait only between turns, the simulation
 //! can run the same turns in virtual time, without real threads.
 
-pub(crate) mod answering;
+pub(crate) mod asker_tracker;
 mod back_off;
 pub(crate) mod busy_poll;
-pub(crate) mod change;
+pub(crate) mod calls;
 pub(crate) mod clock;
-pub(crate) mod control;
+pub(crate) mod config_change;
 pub(crate) mod counters;
 pub(crate) mod drain;
 pub(crate) mod ending;
@@ -21,10 +21,10 @@ pub(crate) mod events;
 pub(crate) mod feedback;
 pub(crate) mod flush;
 pub(crate) mod input;
+pub(crate) mod input_command;
 pub(crate) mod output;
-pub(crate) mod pause;
-pub(crate) mod peers;
-pub(crate) mod questions;
+pub(crate) mod output_request;
+pub(crate) mod peer_table;
 pub(crate) mod rejections;
-pub(crate) mod request;
 pub(crate) mod shared;
+pub(crate) mod suspension;

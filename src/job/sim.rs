@@ -7,10 +7,10 @@
 //!
 //! Each run depends only on its seed: see [`harness::seeds`].
 
-mod carrier;
 mod closure;
 mod network;
 mod process;
+mod relay_server;
 mod scenario;
 mod world;
 

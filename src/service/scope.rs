@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use crate::service::error::ServiceFailure;
-use crate::service::serving;
+use crate::service::serve_loop;
 use crate::service::shared::SharedServiceState;
 use crate::service::spawner::{IdleThread, ThreadSpawner};
 use crate::service::tasks::{Task, TaskKind};
@@ -148,7 +148,7 @@ impl<'scope> Scope<'scope, '_> {
     /// ```
     #[track_caller]
     pub fn serve(self, handler: impl FnMut(Envelope) -> Result<(), BoxError>) {
-        serving::run(self.shared, Task::of_caller(TaskKind::Handler), handler);
+        serve_loop::run(self.shared, Task::of_caller(TaskKind::Handler), handler);
         self.shared.handle_serve_returned();
     }
 
@@ -162,7 +162,7 @@ impl<'scope> Scope<'scope, '_> {
         handler: impl Fn(Envelope) -> Result<(), BoxError> + Sync,
     ) {
         let task = Task::of_caller(TaskKind::Handler);
-        let serve = || serving::run(self.shared, task, &handler);
+        let serve = || serve_loop::run(self.shared, task, &handler);
         thread::scope(|pool| {
             for _ in 1..threads {
                 match pool.start_thread("service-handler") {

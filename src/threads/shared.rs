@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::ClusterId;
 use crate::link::{LinkEnds, LinkLimits};
-use crate::threads::answering::AskerTracker;
+use crate::threads::asker_tracker::AskerTracker;
+use crate::threads::calls::{CallLimits, SharedCallTable};
 use crate::threads::counters::{PeerCounters, ServerCounters};
 use crate::threads::events::{EventChannel, EventQuota, EventSink};
 use crate::threads::flush::FinalFlushResults;
-use crate::threads::questions::{CallLimits, SharedCallTable};
 use crate::threads::rejections::RejectionReporter;
 
 /// The validated options of a server.

@@ -8,7 +8,7 @@
 //! kept open, and which one is read next.
 
 mod connection;
-mod inlet;
+mod frame_receiver;
 mod listener;
 mod lookup;
 pub(crate) mod protocol;
@@ -22,7 +22,7 @@ use crossbeam_channel::bounded;
 use mio::Poll;
 
 use self::connection::TlsOpener;
-use self::inlet::TlsFrameReceiver;
+use self::frame_receiver::TlsFrameReceiver;
 use self::listener::Listener;
 use self::lookup::AddressLookup;
 use self::watcher::SocketWatcher;

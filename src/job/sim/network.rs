@@ -15,7 +15,7 @@ use fastrand::Rng;
 
 use crate::event::{Event, ReturnReason};
 use crate::id::{Incarnation, Pid};
-use crate::job::sim::carrier::{LinkReport, ServerEnds, SimulatedRelayServer, diagnosis};
+use crate::job::sim::relay_server::{LinkReport, ServerEnds, SimulatedRelayServer, diagnosis};
 use crate::job::sim::scenario::{Fault, Scenario, includes, index, up_to};
 use crate::job::status::{ControlMessage, JobStatus};
 use crate::job::{LINGER, wire};

@@ -11,8 +11,8 @@ use crate::job::clock::JobClock;
 use crate::job::error::JobFailure;
 use crate::job::protocol::{ClosureResult, JobProtocol, JobSettings, STUCK_TIME};
 use crate::job::relay::JobRelay;
-use crate::job::sim::carrier::{ServerEnds, SimulatedRelayServer};
 use crate::job::sim::closure::{Closure, Message, State};
+use crate::job::sim::relay_server::{ServerEnds, SimulatedRelayServer};
 use crate::job::sim::scenario::{
     Fault, LONGEST_SCHEDULING_DELAY, Reading, Scenario, TIMEOUT, includes, up_to,
 };

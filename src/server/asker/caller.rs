@@ -13,7 +13,7 @@ use super::{Asker, with_diagnosis};
 use crate::id::Pid;
 use crate::message::{Envelope, to_json};
 use crate::no_answer::NoAnswer;
-use crate::threads::questions::{CallSetId, SharedCallTable};
+use crate::threads::calls::{CallSetId, SharedCallTable};
 use crate::wait;
 
 type KeyedResult<K> = (K, Result<Envelope, NoAnswer>);

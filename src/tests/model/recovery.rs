@@ -13,7 +13,7 @@ use crate::tests::model::server::Server;
 use crate::tests::model::threads::{Effects, Threads};
 use crate::threads::ending::Ending;
 use crate::threads::output::OutputThread;
-use crate::threads::request::OutputRequest;
+use crate::threads::output_request::OutputRequest;
 use crate::time::Time;
 
 /// A linger time that never runs out while the network works.

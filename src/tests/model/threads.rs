@@ -14,7 +14,7 @@ use crate::threads::ending::Ending;
 use crate::threads::feedback::PeerFeedback;
 use crate::threads::input::{self, InputThread};
 use crate::threads::output::{self, OutputThread};
-use crate::threads::request::OutputRequest;
+use crate::threads::output_request::OutputRequest;
 use crate::threads::shared::ServerOptions;
 use crate::time::Time;
 use crate::transport::memory::{ArrivalSender, Departures, NetworkRequest};

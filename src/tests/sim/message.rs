@@ -6,7 +6,7 @@ use fastrand::Rng;
 use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, EnvelopeRole, Recipient};
 use crate::tests::sim::plan::Plan;
-use crate::threads::questions::refusal::{self, AnswerKind};
+use crate::threads::calls::refusal::{self, AnswerKind};
 
 /// A pid that belongs to no server.
 pub(super) const UNKNOWN_PID: Pid = Pid::new(99);

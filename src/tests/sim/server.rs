@@ -24,7 +24,7 @@ use crate::threads::ending::Ending;
 use crate::threads::flush::FlushRequest;
 use crate::threads::input::{self, InputThread};
 use crate::threads::output::{self, OutputThread};
-use crate::threads::request::OutputRequest;
+use crate::threads::output_request::OutputRequest;
 use crate::threads::shared::{ServerOptions, SharedServerState};
 use crate::time::Time;
 use crate::transport::FrameSender;

@@ -9,7 +9,7 @@ use crate::service::watchdog::{
     ApplicationState, GiveUpCause, LAST_DECLINES_TIME, Watchdog, WatchdogAlarm,
 };
 use crate::threads::drain::DrainWaits;
-use crate::threads::request::OutputRequest;
+use crate::threads::output_request::OutputRequest;
 use crate::time::Time;
 
 const STEP: Duration = Duration::from_millis(100);

@@ -12,7 +12,7 @@ use crate::tests::sim::audit::{ANSWERS, Audit, REPLIES};
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId};
 use crate::tests::sim::plan::up_to;
-use crate::threads::questions::refusal;
+use crate::threads::calls::refusal;
 
 /// The longest delay of an answer.
 const MAX_DELAY: Duration = Duration::from_secs(6);

@@ -16,7 +16,7 @@ use crate::message::Envelope;
 use crate::server::Mailbox;
 use crate::tests::sim::message::QuestionId;
 use crate::threads::ending::Ending;
-use crate::threads::request::OutputRequest;
+use crate::threads::output_request::OutputRequest;
 use crate::time::Time;
 
 /// The channels of an application, and its behaviour.

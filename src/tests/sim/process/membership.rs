@@ -5,7 +5,7 @@ use crossbeam_channel::bounded;
 use super::state::{Change, PeerRoute, PendingChange, Process};
 use crate::id::Pid;
 use crate::tests::sim::context::Context;
-use crate::threads::change::ConfigChange as ThreadChange;
+use crate::threads::config_change::ConfigChange as ThreadChange;
 use crate::threads::{input, output};
 use crate::time::Time;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::message::{DeliveryOptions, Envelope, EnvelopeRole};
-use crate::threads::answering::AskerTracker;
-use crate::threads::questions::{CallsEndCause, SharedCallTable};
+use crate::threads::asker_tracker::AskerTracker;
+use crate::threads::calls::{CallsEndCause, SharedCallTable};
 use crate::threads::shared::SharedServerState;
 use crate::time::Time;
 

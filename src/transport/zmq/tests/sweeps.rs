@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::net::UnixStream;
 
 use super::*;
-use crate::transport::zmq::inlet::SPARE_CONNECTIONS;
+use crate::transport::zmq::frame_receiver::SPARE_CONNECTIONS;
 
 /// A frame receiver without peers, so that it tolerates exactly `SPARE_CONNECTIONS`.
 struct Bench {

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::sync::Mutex;
+use crate::threads::calls::deadline::QuestionId;
 use crate::threads::clock::TimeSource;
 use crate::threads::counters::ServerCounters;
-use crate::threads::questions::deadline::QuestionId;
 use crate::time::Time;
 
 /// Decides whether the asker of a received question still waits for the answer, so that expired
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
     use crate::message::EnvelopeRole;
     use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, process};
-    use crate::threads::questions::deadline::QuestionDeadline;
+    use crate::threads::calls::deadline::QuestionDeadline;
 
     const FIRST: Incarnation = Incarnation::of(process(1));
 

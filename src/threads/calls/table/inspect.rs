@@ -10,8 +10,8 @@ use super::CallTable;
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::threads::questions::SharedCallTable;
-use crate::threads::questions::call::Call;
+use crate::threads::calls::SharedCallTable;
+use crate::threads::calls::call::Call;
 
 /// A log entry that tells the simulation what became of a question.
 #[derive(Debug)]

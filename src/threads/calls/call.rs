@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use super::callee::{Callee, Callees};
 use super::deadline::{QuestionDeadline, QuestionId};
 use super::id::{CallId, CallSetId};
-use super::peer::{Callee, Callees};
 use crate::diagnosis::PeerCondition;
 use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, EnvelopeRole};

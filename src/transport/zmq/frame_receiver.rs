@@ -14,7 +14,7 @@ use mio::{Token, Waker};
 use super::monitor::SocketMonitor;
 use super::poller::DescriptorPoller;
 use super::socket::{MAX_FIRST_PART, ZmqSocket};
-use super::{checksum, filter, identity, shared};
+use super::{checksum, ffi, filter, identity};
 use crate::endpoint::Endpoint;
 use crate::id::Pid;
 use crate::link::frame::Frame;
@@ -145,7 +145,7 @@ impl ZmqFrameReceiver {
         }
         let body = self.socket.receive()?;
         if !body.get_more() {
-            return Ok(checksum::decode(header, rest, shared::into_bytes(body)));
+            return Ok(checksum::decode(header, rest, ffi::into_bytes(body)));
         }
         while self.socket.receive()?.get_more() {}
         Ok(Err(DecodeError::Parts))

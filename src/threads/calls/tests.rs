@@ -10,7 +10,7 @@ use crate::id::Incarnation;
 use crate::no_answer::NoAnswer;
 use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
 use crate::threads::drain::PEER_RESTART_TIME;
-use crate::threads::request::OutputRequest;
+use crate::threads::output_request::OutputRequest;
 
 const MAX_IN_FLIGHT: usize = CallLimits::DEFAULT.max_in_flight;
 const BUDGET: usize = CallLimits::DEFAULT.work_budget;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::id::Pid;
-use crate::threads::change::ConfigChange;
+use crate::threads::config_change::ConfigChange;
 use crate::threads::ending::Ending;
 use crate::transport::InputWaker;
 

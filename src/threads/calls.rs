@@ -9,9 +9,9 @@
 
 mod backlog;
 mod call;
+mod callee;
 pub(crate) mod deadline;
 mod id;
-mod peer;
 pub(crate) mod refusal;
 mod table;
 
@@ -31,9 +31,9 @@ pub(crate) use self::table::{CallLimits, CallTable, CallsEndCause};
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::sync::Mutex;
+use crate::threads::calls::deadline::QuestionId;
 use crate::threads::clock::TimeSource;
 use crate::threads::counters::ServerCounters;
-use crate::threads::questions::deadline::QuestionId;
 
 /// The table of calls, which the application shares with the input and output threads.
 pub(crate) struct SharedCallTable {
