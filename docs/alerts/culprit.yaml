@@ -65,7 +65,7 @@ groups:
       - record: raft_cluster:culprit
         labels: {fault: link cut}
         expr: raft_cluster:unheard and on (job, pid) raft_cluster:hearing and on (job, peer) label_replace(raft_cluster:answering and raft_cluster:heard, "peer", "$1", "pid", "(.*)") unless on (job, peer) raft_cluster:explained unless on (job, pid) (raft_cluster:culprit{fault="name unknown"} or raft_cluster:hindered)
-      # After a restart or a pause, messages are resent too, but only once or twice.
+      # After a restart or a suspension, messages are resent too, but only once or twice.
       - record: raft_cluster:culprit
         labels: {fault: lossy link}
         expr: max by (job, pid, peer) ((changes(raft_cluster_peer_resent_messages_total[2m]) > 3 and on (job, instance, peer) raft_cluster_peer_state{state="up"} == 1) * on (job, instance) group_left (pid) raft_cluster:server) unless on (job, peer) raft_cluster:explained unless on (job, pid) (raft_cluster:culprit{fault="name unknown"} or raft_cluster:hindered)

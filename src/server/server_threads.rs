@@ -9,10 +9,10 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 
 use crate::id::Pid;
-use crate::threads::busy_poll::BusyPoll;
-use crate::threads::clock::ServerClock;
 use crate::threads::input::{self, InputThread};
 use crate::threads::output::{self, OutputThread};
+use crate::threads::timing::busy_poll::BusyPoll;
+use crate::threads::timing::clock::ServerClock;
 use crate::trace::{LogContext, log};
 use crate::wait;
 

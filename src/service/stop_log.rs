@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::Pid;
 use crate::service::shared::SharedServiceState;
 use crate::service::watchdog::SLOW_PEER_TIMEOUT;
-use crate::threads::drain::DrainWaits;
+use crate::threads::stop::drain::DrainWaits;
 
 /// A stop that is shorter than this logs only its beginning.
 const FIRST_LINE_DELAY: Duration = Duration::from_secs(2);

@@ -19,7 +19,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::id::Pid;
-use crate::threads::drain::{BlockingPeer, PEER_RESTART_TIME};
+use crate::threads::stop::drain::{BlockingPeer, PEER_RESTART_TIME};
 
 /// A stop that waits for nothing but a dead peer thus ends before Docker's default of 10 s.
 pub(crate) const NO_PROGRESS_TIMEOUT: Duration = Duration::from_secs(8);

@@ -35,7 +35,7 @@ use crate::tests::model::cache::Cache;
 use crate::tests::model::scope::{Faults, HEARTBEAT, PEER_TIMEOUT, RECONNECT_TIMEOUT, Scope, Side};
 use crate::tests::model::server::{Server, Turn};
 use crate::tests::model::state::{Action, Search, State};
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 
 /// The time after which a delayed acknowledgement is due.

@@ -6,7 +6,11 @@
 //!
 //! Calls have no threads of their own. Whichever thread observes an event locks the [`CallTable`], and
 //! advances the calls that the event affects.
+//!
+//! Most modules here serve the asking side. [`asker_tracker`] lets the answering
+//! side find out whether a call still waits, and both sides use [`deadline`] and [`refusal`].
 
+pub(crate) mod asker_tracker;
 mod backlog;
 mod call;
 mod callee;
@@ -32,8 +36,8 @@ use crate::id::Pid;
 use crate::message::Envelope;
 use crate::sync::Mutex;
 use crate::threads::calls::deadline::QuestionId;
-use crate::threads::clock::TimeSource;
-use crate::threads::counters::ServerCounters;
+use crate::threads::reporting::counters::ServerCounters;
+use crate::threads::timing::clock::TimeSource;
 
 /// The table of calls, which the application shares with the input and output threads.
 pub(crate) struct SharedCallTable {

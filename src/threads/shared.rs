@@ -6,12 +6,12 @@ use std::time::Duration;
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::ClusterId;
 use crate::link::{LinkEnds, LinkLimits};
-use crate::threads::asker_tracker::AskerTracker;
+use crate::threads::calls::asker_tracker::AskerTracker;
 use crate::threads::calls::{CallLimits, SharedCallTable};
-use crate::threads::counters::{PeerCounters, ServerCounters};
-use crate::threads::events::{EventChannel, EventQuota, EventSink};
-use crate::threads::flush::FinalFlushResults;
-use crate::threads::rejections::RejectionReporter;
+use crate::threads::channels::flush::FinalFlushResults;
+use crate::threads::reporting::counters::{PeerCounters, ServerCounters};
+use crate::threads::reporting::events::{EventChannel, EventQuota, EventSink};
+use crate::threads::reporting::rejections::RejectionReporter;
 
 /// The validated options of a server.
 #[derive(Clone, Debug)]

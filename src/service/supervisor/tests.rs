@@ -7,7 +7,7 @@ use crate::service::stop::Stop;
 use crate::service::tasks::Task;
 use crate::testing::Network;
 use crate::tests::fixtures::{OWN, PEER, loud_warnings};
-use crate::threads::drain::BlockingPeer;
+use crate::threads::stop::drain::BlockingPeer;
 use crate::{Config, Envelope, Mailbox, Server};
 
 const HOUR: Duration = Duration::from_hours(1);

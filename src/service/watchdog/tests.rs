@@ -2,7 +2,7 @@
 //! failures, its save, and fixed timeouts.
 
 use super::*;
-use crate::threads::drain::PeerActivity::{self, Away, Running, Stopping};
+use crate::threads::stop::drain::PeerActivity::{self, Away, Running, Stopping};
 
 const STEP: Duration = Duration::from_millis(100);
 const HOUR: Duration = Duration::from_hours(1);

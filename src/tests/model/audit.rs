@@ -5,7 +5,7 @@ use crate::rejection::Rejection;
 use crate::report::Loss;
 use crate::tests::model::scope::Side;
 use crate::tests::model::threads::{Effects, Report};
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 
 /// The history of the envelopes. Each process of the sender numbers its envelopes from zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -11,9 +11,9 @@ use crate::tests::model::interned::Interned;
 use crate::tests::model::scope::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::tests::model::server::Server;
 use crate::tests::model::threads::{Effects, Threads};
-use crate::threads::ending::Ending;
+use crate::threads::channels::output_request::OutputRequest;
 use crate::threads::output::OutputThread;
-use crate::threads::output_request::OutputRequest;
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 
 /// A linger time that never runs out while the network works.

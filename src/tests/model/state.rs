@@ -11,7 +11,7 @@ use crate::tests::model::interned::Interned;
 use crate::tests::model::scope::{PEER_TIMEOUT, RECONNECT_TIMEOUT, Scope, Side};
 use crate::tests::model::server::{Server, Turn};
 use crate::tests::model::threads::Effects;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 
 /// Two servers, and the network between them. Each array is indexed by [`Side`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -10,12 +10,12 @@ use crate::message::Envelope;
 use crate::report::Loss;
 use crate::tests::fixtures;
 use crate::tests::model::scope::{Scope, Side};
-use crate::threads::ending::Ending;
-use crate::threads::feedback::PeerFeedback;
+use crate::threads::channels::feedback::PeerFeedback;
+use crate::threads::channels::output_request::OutputRequest;
 use crate::threads::input::{self, InputThread};
 use crate::threads::output::{self, OutputThread};
-use crate::threads::output_request::OutputRequest;
 use crate::threads::shared::ServerOptions;
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 use crate::transport::memory::{ArrivalSender, Departures, NetworkRequest};
 

@@ -17,7 +17,7 @@ use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::OnOutage;
 use crate::report::Loss;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::transport::memory::network::NetworkRoute;
 
 const ONE: Pid = Pid::new(1);

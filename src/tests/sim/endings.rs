@@ -14,7 +14,7 @@ use super::world::World;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::report::Loss;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 use crate::transport::memory::network::NetworkRoute;
 

@@ -16,8 +16,8 @@ use crate::link::OnOutage;
 use crate::message::Envelope;
 use crate::report::Loss;
 use crate::tests::fixtures::process;
-use crate::threads::ending::Ending;
-use crate::threads::flush::FlushError;
+use crate::threads::channels::flush::FlushError;
+use crate::threads::stop::ending::Ending;
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);

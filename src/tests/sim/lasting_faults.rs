@@ -16,7 +16,7 @@ use super::world::World;
 use crate::id::Pid;
 use crate::link::FrameSizes;
 use crate::message::Envelope;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::transport::memory::network::NetworkRoute;
 
 /// The server that ends.

@@ -17,7 +17,7 @@ use crate::report::Loss;
 use crate::server::Results;
 use crate::service::watchdog::GiveUpCause;
 use crate::tests::fixtures::ms;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 
 /// Longer than any of the stop's timeouts.
 const LONG: Duration = Duration::from_secs(100);

@@ -17,7 +17,7 @@ use crate::id::Pid;
 use crate::link::OnOutage;
 use crate::message::Recipient;
 use crate::tests::sim::audit::endings::Ended;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::transport::memory::network::NetworkRoute;
 
 /// The most messages that a program sends of its own.

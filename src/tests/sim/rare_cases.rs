@@ -14,7 +14,7 @@ use crate::id::Pid;
 use crate::link::{FrameSizes, OnOutage};
 use crate::message::Envelope;
 use crate::no_answer::NoAnswer;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::transport::memory::network::NetworkRoute;
 
 const SHORT: usize = QuestionId::LEN;

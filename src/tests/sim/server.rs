@@ -20,12 +20,12 @@ use crate::stats::{PeerStats, Stats};
 use crate::tests::fixtures::{self, VirtualClock, process};
 use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::tests::sim::runner::capture_warnings;
-use crate::threads::ending::Ending;
-use crate::threads::flush::FlushRequest;
+use crate::threads::channels::flush::FlushRequest;
+use crate::threads::channels::output_request::OutputRequest;
 use crate::threads::input::{self, InputThread};
 use crate::threads::output::{self, OutputThread};
-use crate::threads::output_request::OutputRequest;
 use crate::threads::shared::{ServerOptions, SharedServerState};
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 use crate::transport::FrameSender;
 use crate::transport::memory::network::{

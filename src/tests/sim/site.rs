@@ -15,8 +15,8 @@ use crate::message::Envelope;
 use crate::server::conclusion::EndingConclusion;
 use crate::service::watchdog::{ApplicationState, GiveUpCause, LAST_DECLINES_TIME};
 use crate::tests::fixtures::{ms, process};
-use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 use crate::transport::memory::network::{NetworkRoute, SimulatedNetwork};
 

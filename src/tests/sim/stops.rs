@@ -15,7 +15,7 @@ use super::runner::{run_seeds, seeds};
 use super::services::{DRAIN_TIMEOUT, drain};
 use super::world::World;
 use crate::id::Pid;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::transport::memory::network::NetworkRoute;
 
 const ONE: Pid = Pid::new(1);

@@ -8,8 +8,8 @@ use super::plan::NEVER;
 use crate::service::watchdog::{
     ApplicationState, GiveUpCause, LAST_DECLINES_TIME, Watchdog, WatchdogAlarm,
 };
-use crate::threads::drain::DrainWaits;
-use crate::threads::output_request::OutputRequest;
+use crate::threads::channels::output_request::OutputRequest;
+use crate::threads::stop::drain::DrainWaits;
 use crate::time::Time;
 
 const STEP: Duration = Duration::from_millis(100);

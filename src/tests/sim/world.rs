@@ -22,7 +22,7 @@ use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::plan::{NEVER, Plan, pick, up_to};
 use crate::tests::sim::process::{Change, Process, Program};
 use crate::tests::sim::runner::trace;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 use crate::transport::memory::network::NetworkRoute;
 

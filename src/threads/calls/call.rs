@@ -12,8 +12,8 @@ use crate::diagnosis::PeerCondition;
 use crate::id::{Incarnation, Pid};
 use crate::message::{Envelope, EnvelopeRole};
 use crate::no_answer::NoAnswer;
-use crate::threads::clock::FOREVER;
-use crate::threads::drain::PEER_RESTART_TIME;
+use crate::threads::stop::drain::PEER_RESTART_TIME;
+use crate::threads::timing::clock::FOREVER;
 use crate::time::Time;
 
 pub(crate) type CallResult = Result<Envelope, NoAnswer>;

@@ -9,8 +9,8 @@ use crate::event::ReturnReason;
 use crate::id::Incarnation;
 use crate::no_answer::NoAnswer;
 use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
-use crate::threads::drain::PEER_RESTART_TIME;
-use crate::threads::output_request::OutputRequest;
+use crate::threads::channels::output_request::OutputRequest;
+use crate::threads::stop::drain::PEER_RESTART_TIME;
 
 const MAX_IN_FLIGHT: usize = CallLimits::DEFAULT.max_in_flight;
 const BUDGET: usize = CallLimits::DEFAULT.work_budget;

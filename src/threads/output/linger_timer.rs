@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::id::IncarnationNumber;
 use crate::link::frame::{STREAMS, StreamProgress};
 use crate::link::{LingerStage, PeerView};
-use crate::threads::drain::{DrainDeadlines, PEER_RESTART_TIME};
+use crate::threads::stop::drain::{DrainDeadlines, PEER_RESTART_TIME};
 use crate::time::Time;
 
 /// Times how long the outboxes wait for one peer that is stopping or away.

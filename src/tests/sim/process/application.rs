@@ -15,8 +15,8 @@ use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Mailbox;
 use crate::tests::sim::message::QuestionId;
-use crate::threads::ending::Ending;
-use crate::threads::output_request::OutputRequest;
+use crate::threads::channels::output_request::OutputRequest;
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 
 /// The channels of an application, and its behaviour.

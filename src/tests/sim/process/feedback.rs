@@ -5,7 +5,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded, unbounded};
 use crate::link::frame::InboxState;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::id::ProcessId;
-use crate::threads::feedback::PeerFeedback;
+use crate::threads::channels::feedback::PeerFeedback;
 
 /// The channel from the input thread to the output thread. The simulation forwards each message.
 ///

@@ -14,8 +14,8 @@ use crate::link::{LingerStage, OutgoingLink, PeerAvailability};
 use crate::tests::sim::audit::Awaited;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::plan::{HEARTBEAT, LINGER, TIME_TO_STOP};
-use crate::threads::ending::Ending;
 use crate::threads::output::{AcknowledgedEnvelope, OutputThread};
+use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 
 /// The longest time for which a running process needs to pass a status to its output thread.

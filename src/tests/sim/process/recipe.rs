@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::id::Pid;
 use crate::message::Recipient;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 
 /// What a program does, and how far it has come.
 #[derive(Clone, Copy, Debug)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crossbeam_channel::{Select, SendTimeoutError, Sender, TrySendError, bounded};
 
 use crate::message::Envelope;
-use crate::threads::back_off::back_off;
+use crate::threads::timing::back_off::back_off;
 
 /// The result of sending one envelope.
 pub(super) type SendResult = Result<(), TrySendError<Envelope>>;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::message::{DeliveryOptions, Envelope, EnvelopeRole};
-use crate::threads::asker_tracker::AskerTracker;
+use crate::threads::calls::asker_tracker::AskerTracker;
 use crate::threads::calls::{CallsEndCause, SharedCallTable};
 use crate::threads::shared::SharedServerState;
 use crate::time::Time;

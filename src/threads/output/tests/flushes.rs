@@ -7,7 +7,7 @@ use harness::within_bound;
 use super::*;
 use crate::link::OnOutage;
 use crate::link::frame::SequenceNumber;
-use crate::threads::flush::FlushError;
+use crate::threads::channels::flush::FlushError;
 
 const THIRD: Pid = Pid::new(3);
 

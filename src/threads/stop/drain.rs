@@ -1,7 +1,7 @@
 //! The deadline of a drain, and what a draining server waits for.
 //!
 //! `Server::drain` has a fixed deadline. By default, the drain of a `Service` has none: the service
-//! keeps [asking](super::request::OutputRequest::ReportWaits) for the server's [`DrainWaits`], and sets a deadline
+//! keeps [asking](crate::threads::channels::output_request::OutputRequest::ReportWaits) for the server's [`DrainWaits`], and sets a deadline
 //! only when it gives up.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crossbeam_channel::Sender;
 
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::threads::clock::FOREVER;
+use crate::threads::timing::clock::FOREVER;
 use crate::time::Time;
 
 /// How long outboxes and calls wait for a peer each time that the peer goes away, during a drain
@@ -21,18 +21,18 @@ use crate::time::Time;
 pub(crate) const PEER_RESTART_TIME: Duration = Duration::from_secs(2);
 
 /// The deadlines of a drain that has begun. They limit every later wait of the server.
-pub(super) struct DrainDeadlines {
-    pub(super) times_out_at: Time,
+pub(crate) struct DrainDeadlines {
+    pub(crate) times_out_at: Time,
     /// Whether `times_out_at` was reached before the application ended the server. The server then
     /// shuts down by itself.
-    pub(super) has_timed_out: bool,
+    pub(crate) has_timed_out: bool,
     /// Whether the drain was started with a timeout, which makes it a *fixed* drain. Any other
     /// drain gets a deadline only from `OutputRequest::LimitDrain`.
-    pub(super) is_fixed: bool,
+    pub(crate) is_fixed: bool,
     /// When to stop waiting for a peer that was already away when the drain began. In a fixed
     /// drain, outboxes and calls wait for no absent peer beyond this time, because the application
     /// needs the rest of the timeout to handle its inbox.
-    pub(super) lingers_until: Time,
+    pub(crate) lingers_until: Time,
     /// An unused outbox, which keeps the server from finishing. The application may drop its
     /// mailbox when the inbox ends. If that dropped the last outbox, the server would tell its
     /// peers that it has finished for good.
@@ -82,7 +82,7 @@ impl BlockingPeer {
 }
 
 impl DrainDeadlines {
-    pub(super) fn start(fixed: Option<Duration>, placeholder: Sender<Envelope>, now: Time) -> Self {
+    pub(crate) fn start(fixed: Option<Duration>, placeholder: Sender<Envelope>, now: Time) -> Self {
         let timeout = fixed.unwrap_or(FOREVER).min(FOREVER);
         Self {
             times_out_at: now + timeout,
@@ -95,14 +95,14 @@ impl DrainDeadlines {
 
     /// Returns the time at which an outbox must stop waiting for a peer. `since` is the time at
     /// which the peer went away or began to exit.
-    pub(super) fn outbox_waits_until(&self, since: Time) -> Time {
+    pub(crate) fn outbox_waits_until(&self, since: Time) -> Time {
         let restart_time = if self.is_fixed { Duration::ZERO } else { PEER_RESTART_TIME };
         self.lingers_until.max(since + restart_time)
     }
 
     /// Postpones the drain's deadlines by the length of a suspension of this process, because the
     /// application could not handle its inbox during that time.
-    pub(super) fn handle_suspension(&mut self, suspension: Duration) {
+    pub(crate) fn handle_suspension(&mut self, suspension: Duration) {
         self.times_out_at += suspension;
         self.lingers_until += suspension;
     }

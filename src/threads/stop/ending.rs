@@ -4,7 +4,7 @@
 //! [`Ending`] lists the ways to end a server. In all of them, the server closes its outboxes, sends
 //! what they held, and then sends each peer a goodbye.
 //!
-//! In the input thread, [`InboxEndTimer`] decides when the inbox ends if the application has only
+//! In the input thread, `InboxEndTimer` decides when the inbox ends if the application has only
 //! dropped its outboxes. In the output thread, [`EndingTimer`] decides how long the server waits for
 //! each peer. Both give up on a peer that has been [unavailable](AbsenceTimer) for `Builder::linger`.
 //! A [`DrainDeadlines`] adds a deadline, which bounds every wait.
@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use crate::link::OutgoingLink;
 use crate::link::frame::ServerPhase;
-use crate::report::EndCause;
-use crate::threads::drain::DrainDeadlines;
+use crate::threads::stop::drain::DrainDeadlines;
 use crate::time::Time;
 
 /// The minimum timeout for a peer to confirm this server's last acknowledgement. A longer
@@ -63,103 +62,48 @@ impl Ending {
 /// Measures how long a peer has been unable to send or receive. After `Builder::linger`, the peer is
 /// *lost*: this server no longer waits for it before exiting.
 ///
-/// For each peer, four separate timers measure the linger time, because the documentation promises
-/// four different waits. The last three are of this type:
-///
-/// | timer | bounds the wait of | runs while the peer | starts anew |
-/// |---|---|---|---|
-/// | `PeerSender::linger_timer` | an outbox | is away, or stopping | once it has stayed for the linger time |
-/// | `PeerSender::absence` | an ending | is away | once it is present, or takes a message |
-/// | `PeerSender::departure` | an ending after a drain | is silent, stopping or without an inbox | once it is none of these |
-/// | `PeerReceiver::absence` | the inbox | cannot send to this server | once it can |
+/// The table in the [parent module](super) lists the three timers of this type.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AbsenceTimer {
+pub(crate) struct AbsenceTimer {
     linger: Duration,
     since: Option<Time>,
 }
 
 impl AbsenceTimer {
-    pub(super) fn new(linger: Duration) -> Self {
+    pub(crate) fn new(linger: Duration) -> Self {
         Self { linger, since: None }
     }
 
     /// Starts the timer, unless it is running already.
-    pub(super) fn start(&mut self, now: Time) {
+    pub(crate) fn start(&mut self, now: Time) {
         self.since.get_or_insert(now);
     }
 
-    pub(super) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.since = None;
     }
 
     /// Extends the wait for the peer by `suspension`, the time for which this server was suspended. This
     /// server could not have noticed the peer coming back during that time.
-    pub(super) fn handle_suspension(&mut self, suspension: Duration) {
+    pub(crate) fn handle_suspension(&mut self, suspension: Duration) {
         self.since = self.since.map(|since| since + suspension);
     }
 
     /// Returns the time at which this server will stop waiting for an unavailable peer to come
     /// back, or [`Time::NEVER`] if the peer is available.
-    pub(super) fn lost_at(&self) -> Time {
+    pub(crate) fn lost_at(&self) -> Time {
         self.since.map_or(Time::NEVER, |since| since + self.linger)
-    }
-}
-
-/// Decides when the inbox ends, once the application has dropped all outboxes. The inbox ends when
-/// every peer has finished sending or has been unavailable for the `linger` time. It also ends if
-/// no message arrives for `idle_timeout`.
-pub(super) struct InboxEndTimer {
-    idle_timeout: Option<Duration>,
-    /// The time from which `idle_timeout` counts: when the last outbox was dropped and emptied, or
-    /// when a message last arrived after that. `None` while an outbox remains.
-    idle_since: Option<Time>,
-}
-
-impl InboxEndTimer {
-    pub(super) fn new(idle_timeout: Option<Duration>) -> Self {
-        Self { idle_timeout, idle_since: None }
-    }
-
-    /// Starts or restarts the timer that ends the inbox if no message arrives for `idle_timeout`.
-    /// Call this once all outboxes are dropped and empty, and after that whenever messages arrive.
-    pub(super) fn start(&mut self, now: Time) {
-        self.idle_since = Some(now);
-    }
-
-    pub(super) fn has_started(&self) -> bool {
-        self.idle_since.is_some()
-    }
-
-    /// Extends the idle timeout by `suspension`, a period in which this server was suspended and could
-    /// not receive messages.
-    pub(super) fn handle_suspension(&mut self, suspension: Duration) {
-        self.idle_since = self.idle_since.map(|since| since + suspension);
-    }
-
-    /// Returns when and why the inbox will end if nothing changes. Returns `None` until the
-    /// application has dropped all outboxes, because only then can the inbox end automatically.
-    ///
-    /// `alone_at` is the time at which this server stops expecting messages from any peer.
-    pub(super) fn due(&self, alone_at: Time) -> Option<(Time, EndCause)> {
-        let idle_since = self.idle_since?;
-        let idle_at =
-            self.idle_timeout.map_or(Time::NEVER, |timeout| idle_since.saturating_add(timeout));
-        if alone_at <= idle_at {
-            Some((alone_at, EndCause::PeersLeft))
-        } else {
-            Some((idle_at, EndCause::Idle))
-        }
     }
 }
 
 /// Decides when the output thread of an ending server exits.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct EndingTimer {
-    pub(super) ending: Ending,
+pub(crate) struct EndingTimer {
+    pub(crate) ending: Ending,
     /// What this server's last message tells the peers: that it has finished for good, or that it
     /// is stopping and may restart. That message cannot be revoked, so this field stays the same
     /// even if `ending` changes.
-    pub(super) phase: ServerPhase,
+    pub(crate) phase: ServerPhase,
     /// Whether the server was already draining when the current `ending` began. A drain that begins
     /// later only adds its deadline, and does not change which wait applies to each peer.
     has_drained: bool,
@@ -173,14 +117,14 @@ pub(super) struct EndingTimer {
 
 /// What an [`EndingTimer`] needs to know about one peer.
 #[derive(Clone, Copy)]
-pub(super) struct AwaitedPeer<'a> {
-    pub(super) link: &'a OutgoingLink,
-    pub(super) absence: AbsenceTimer,
+pub(crate) struct AwaitedPeer<'a> {
+    pub(crate) link: &'a OutgoingLink,
+    pub(crate) absence: AbsenceTimer,
     /// Measures how long the peer has been silent, stopping or without an open inbox. Unlike
     /// `absence`, this timer ignores whether this server's frames reach the peer.
-    pub(super) departure: AbsenceTimer,
+    pub(crate) departure: AbsenceTimer,
     /// Whether an attempt to connect to the peer has failed since this server began to end.
-    pub(super) has_failed_to_connect: bool,
+    pub(crate) has_failed_to_connect: bool,
 }
 
 /// How long an ending server waits for a peer, from the shortest wait to the longest.
@@ -203,7 +147,7 @@ enum WaitPolicy {
 }
 
 impl EndingTimer {
-    pub(super) fn start(
+    pub(crate) fn start(
         ending: Ending,
         phase: ServerPhase,
         linger: Duration,
@@ -223,21 +167,21 @@ impl EndingTimer {
 
     /// Changes how the server ends, for example because the application calls `shutdown` after it
     /// has dropped its outboxes. The time limits of the new `ending` count from `now`.
-    pub(super) fn switch_to(&mut self, ending: Ending, has_drained: bool, now: Time) {
+    pub(crate) fn switch_to(&mut self, ending: Ending, has_drained: bool, now: Time) {
         self.ending = ending;
         self.has_drained = has_drained;
         self.began_at = now;
     }
 
     /// Extends the deadlines by `suspension`, the time for which this server was suspended.
-    pub(super) fn handle_suspension(&mut self, suspension: Duration) {
+    pub(crate) fn handle_suspension(&mut self, suspension: Duration) {
         self.began_at += suspension;
         self.inbox_closed_at = self.inbox_closed_at.map(|at| at + suspension);
     }
 
     /// Returns the time at which the server will stop waiting for its peers, if nothing changes.
     /// Call this only once the inbox is closed, because no server ends before its inbox.
-    pub(super) fn poll_end<'a>(
+    pub(crate) fn poll_end<'a>(
         &mut self,
         peers: impl Iterator<Item = AwaitedPeer<'a>>,
         drain: Option<&DrainDeadlines>,

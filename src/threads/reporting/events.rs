@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::event::Event;
-use crate::threads::counters::ServerCounters;
+use crate::threads::reporting::counters::ServerCounters;
 
 /// The channel of events to the application. The application is free to ignore its events, so
 /// sending must never block, and unread events must not pile up without limit.

@@ -106,15 +106,15 @@ enum FlushCutoff {
 }
 
 impl FinalFlushResults {
-    pub(super) fn publish_closed_outbox(&self) {
+    pub(crate) fn publish_closed_outbox(&self) {
         self.0.get_or_init(|| FlushCutoff::OutboxClosed);
     }
 
-    pub(super) fn publish_losses(&self, losses: PeerLosses) {
+    pub(crate) fn publish_losses(&self, losses: PeerLosses) {
         self.0.get_or_init(|| FlushCutoff::Losses(losses));
     }
 
-    pub(super) fn are_published(&self) -> bool {
+    pub(crate) fn are_published(&self) -> bool {
         self.0.get().is_some()
     }
 
@@ -131,10 +131,10 @@ impl FinalFlushResults {
 
 /// The losses of each peer when the output thread exits.
 #[derive(Debug)]
-pub(super) struct PeerLosses(pub(super) BTreeMap<Pid, Vec<Loss>>);
+pub(crate) struct PeerLosses(pub(crate) BTreeMap<Pid, Vec<Loss>>);
 
 impl PeerLosses {
-    pub(super) fn result(&self, pid: Pid) -> Result<(), FlushError> {
+    pub(crate) fn result(&self, pid: Pid) -> Result<(), FlushError> {
         match self.0.get(&pid) {
             None => Err(FlushError::NoSuchPeer { pid }),
             Some(losses) if losses.is_empty() => Ok(()),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use crossbeam_channel::Sender;
 
 use crate::message::Envelope;
-use crate::threads::drain::DrainWaits;
-use crate::threads::ending::Ending;
-use crate::threads::flush::FlushRequest;
+use crate::threads::channels::flush::FlushRequest;
+use crate::threads::stop::drain::DrainWaits;
+use crate::threads::stop::ending::Ending;
 
 /// A request from the application to the output thread.
 ///

@@ -6,7 +6,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::id::Pid;
 use crate::threads::config_change::ConfigChange;
-use crate::threads::ending::Ending;
+use crate::threads::stop::ending::Ending;
 use crate::transport::InputWaker;
 
 /// While the channel to the input thread holds this many messages, further reports of refused
