@@ -46,8 +46,9 @@ pub enum NoAnswer {
     /// - It is slow.
     /// - It does not read its inbox.
     /// - It forgets to answer.
-    /// - It replies with [`Envelope::to`](crate::Envelope::to), which creates an ordinary message. Use
-    ///   [`Asker::answer`](crate::Asker::answer) or [`Envelope::reply`](crate::Envelope::reply) instead.
+    /// - It replies with [`Envelope::to`](crate::Envelope::to), which creates an ordinary message.
+    ///   Use [`Asker::answer`](crate::Asker::answer) or [`Envelope::reply`](crate::Envelope::reply)
+    ///   instead.
     /// - It forwards the question. A forwarded question becomes an ordinary message, so the next
     ///   server cannot answer it.
     #[error("{}", describe_timeout(*.pid, .diagnosis.as_ref(), *.may_have_run))]

@@ -1,7 +1,7 @@
 //! Exports the statistics of a server to Prometheus. This module needs the feature `prometheus`.
 //!
-//! Add a [`Collector`] to a registry of [`prometheus_client`], and serve that registry with any HTTP
-//! server. Each time the registry is encoded, the collector reads the current statistics:
+//! Add a [`Collector`] to a registry of [`prometheus_client`], and serve that registry with any
+//! HTTP server. Each time the registry is encoded, the collector reads the current statistics:
 //!
 //! ```
 //! use raft_cluster::prometheus::Collector;

@@ -1,7 +1,7 @@
 //! Waits for a channel without yielding the processor first.
 //!
-//! The blocking methods of crossbeam's `Receiver` call `thread::yield_now` several times before they
-//! sleep. If all cores are busy, each of those calls costs a time slice of some milliseconds,
+//! The blocking methods of crossbeam's `Receiver` call `thread::yield_now` several times before
+//! they sleep. If all cores are busy, each of those calls costs a time slice of some milliseconds,
 //! whereas a sleeping thread runs as soon as it is woken. `Select` sleeps at once.
 
 use std::time::Duration;

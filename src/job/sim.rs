@@ -1,9 +1,9 @@
 //! Simulates jobs in virtual time.
 //!
-//! Each simulated process runs the real [`JobRelay`](super::relay::JobRelay) with real channels. The
-//! application is a random [`closure`], and the servers are replaced by a [`network`] that gives
-//! the guarantees of `Server`. Every step checks the promises of `Job`, and that no source exceeds
-//! its credit. Every job has to end, and the [`scenario`] says which outcome is expected.
+//! Each simulated process runs the real [`JobRelay`](super::relay::JobRelay) with real channels.
+//! The application is a random [`closure`], and the servers are replaced by a [`network`] that
+//! gives the guarantees of `Server`. Every step checks the promises of `Job`, and that no source
+//! exceeds its credit. Every job has to end, and the [`scenario`] says which outcome is expected.
 //!
 //! Each run depends only on its seed: see [`harness::seeds`].
 

@@ -1,7 +1,8 @@
 //! Distinguishes a job's control messages from the application's messages.
 //!
-//! A [`ControlMessage`] message is sent as JSON, with the `msg_id` [`CONTROL`]. An application message may
-//! have the same id, and then gets the byte [`ESCAPE`] as a prefix. No JSON begins with that byte.
+//! A [`ControlMessage`] message is sent as JSON, with the `msg_id` [`CONTROL`]. An application
+//! message may have the same id, and then gets the byte [`ESCAPE`] as a prefix. No JSON begins with
+//! that byte.
 
 use crate::id::Pid;
 use crate::job::status::ControlMessage;

@@ -16,8 +16,9 @@ use crate::{BoxError, Envelope, FinalReport};
 #[error("{text}")]
 #[non_exhaustive]
 pub struct ServiceError {
-    /// The [`StartError`](crate::StartError), or the first error of your code, so that you can downcast it.
-    /// `Error::source` does not return it, because the message already includes its text.
+    /// The [`StartError`](crate::StartError), or the first error of your code, so that you can
+    /// downcast it. `Error::source` does not return it, because the message already includes its
+    /// text.
     pub cause: Option<BoxError>,
     /// The final report, with the unacknowledged messages, which you can still save. It is `None`
     /// if the server has not started. It only counts the messages that were returned before the

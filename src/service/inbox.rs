@@ -39,7 +39,8 @@ impl ServiceInbox {
         kept.pop_front().or_else(|| wait::recv(&self.channel).ok())
     }
 
-    /// Takes the next envelope if it waits in the channel. After an error, call [`next`](Self::next).
+    /// Takes the next envelope if it waits in the channel. After an error, call
+    /// [`next`](Self::next).
     #[inline]
     pub(super) fn try_next(&self) -> Result<Envelope, TryRecvError> {
         // A sweep reads the channel to its end, so nothing there can overtake a kept message.
@@ -47,7 +48,8 @@ impl ServiceInbox {
         self.channel.try_recv()
     }
 
-    /// Returns how many envelopes wait. Like [`sweep`](Self::sweep), call this only after the drain.
+    /// Returns how many envelopes wait. Like [`sweep`](Self::sweep), call this only after the
+    /// drain.
     pub(super) fn len(&self) -> usize {
         self.kept.lock().len() + self.channel.len()
     }

@@ -10,8 +10,8 @@ impl Scope<'_, '_> {
     /// Works like [`serve`](Self::serve), for a service that only answers calls. It parses each
     /// question as JSON, and answers with the value that `handler` returns.
     ///
-    /// The question is [refused](crate::Asker::refuse) if it is not a `Q`, if the handler returns an
-    /// error, or if the answer cannot be sent. The service then goes on.
+    /// The question is [refused](crate::Asker::refuse) if it is not a `Q`, if the handler returns
+    /// an error, or if the answer cannot be sent. The service then goes on.
     ///
     /// A one-way message is skipped with a warning. To handle such messages, or to see who asks,
     /// use `serve`.

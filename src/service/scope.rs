@@ -29,9 +29,9 @@ pub struct Scope<'scope, 'env: 'scope> {
     /// Such a loop also gets questions during the stop, and each one prolongs it. So
     /// [decline](Asker::decline) them yourself if they take long.
     ///
-    /// **Do not take messages from it while `serve` runs,** or a stop can reorder them. For batches,
-    /// write the whole loop yourself. If `store` fails, only the messages after its batch are
-    /// [unread](crate::ServiceError::unread):
+    /// **Do not take messages from it while `serve` runs,** or a stop can reorder them. For
+    /// batches, write the whole loop yourself. If `store` fails, only the messages after its batch
+    /// are [unread](crate::ServiceError::unread):
     ///
     /// ```
     /// use raft_cluster::{BoxError, Envelope, Scope};

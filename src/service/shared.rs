@@ -19,7 +19,8 @@ use crate::{Asker, BoxError, Envelope, Flusher, Mailbox, Monitor, Server};
 
 pub(super) struct SharedServiceState {
     pub(super) server: Server,
-    /// It is kept until the server has shut down, so that no failure looks like a finish to the peers.
+    /// It is kept until the server has shut down, so that no failure looks like a finish to the
+    /// peers.
     pub(super) mailbox: Mailbox,
     pub(super) asker: Asker,
     pub(super) monitor: Monitor,

@@ -35,8 +35,8 @@ impl Stop {
     ///
     /// - These signals no longer end the process, even after the service has stopped.
     /// - Ctrl-C exits at once, with 130, if it comes at least a second after the first signal. That
-    ///   loses the inbox as a crash does. Other signals after the first are ignored, because wrappers
-    ///   such as `timeout` and `npm start` repeat them.
+    ///   loses the inbox as a crash does. Other signals after the first are ignored, because
+    ///   wrappers such as `timeout` and `npm start` repeat them.
     /// - A service with this stop exits the process if its stop has
     ///   [given up](crate::Service#progress), and your code still runs. That also ends any other
     ///   service in the process.

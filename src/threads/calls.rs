@@ -4,8 +4,8 @@
 //! A question must never run twice. A call therefore sends another question only if its previous
 //! question has provably not run, and never will.
 //!
-//! Calls have no threads of their own. Whichever thread observes an event locks the [`CallTable`], and
-//! advances the calls that the event affects.
+//! Calls have no threads of their own. Whichever thread observes an event locks the [`CallTable`],
+//! and advances the calls that the event affects.
 //!
 //! Most modules here serve the asking side. [`asker_tracker`] lets the answering
 //! side find out whether a call still waits, and both sides use [`deadline`] and [`refusal`].

@@ -52,8 +52,8 @@ impl SharedServerState {
         self.counters.of(peer).unwrap_or_else(|| PeerCounters::new(peer))
     }
 
-    /// Returns the channel of events. If the input and output threads have both exited, that channel
-    /// no longer exists, and the result discards all events.
+    /// Returns the channel of events. If the input and output threads have both exited, that
+    /// channel no longer exists, and the result discards all events.
     pub(super) fn event_channel(&self) -> Arc<EventChannel> {
         self.events.upgrade().unwrap_or_else(|| {
             let (closed, _) = EventChannel::new(Arc::clone(&self.counters));

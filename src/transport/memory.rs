@@ -81,8 +81,9 @@ impl MemoryFrameSender {
 }
 
 impl ConnectionOwner {
-    /// Creates a `ConnectionOwner` for the simulated network, and a receiver for the server. Each call of
-    /// `report` sends an event to that receiver, and wakes the output thread through `notify`.
+    /// Creates a `ConnectionOwner` for the simulated network, and a receiver for the server. Each
+    /// call of `report` sends an event to that receiver, and wakes the output thread through
+    /// `notify`.
     pub(crate) fn new(notify: Sender<()>) -> (Self, Receiver<ConnectionEvent>) {
         let (events, receiver) = unbounded();
         (Self { events, notify }, receiver)
@@ -180,8 +181,8 @@ impl ArrivalSender {
         let _ = self.wake_ups.try_recv();
     }
 
-    /// Returns whether `FrameReceiver::wait` would return at once, because a frame or a wake-up signal is
-    /// pending.
+    /// Returns whether `FrameReceiver::wait` would return at once, because a frame or a wake-up
+    /// signal is pending.
     #[cfg(test)]
     pub(crate) fn is_ready(&self) -> bool {
         !self.frames.is_empty() || !self.wake_ups.is_empty()

@@ -11,9 +11,9 @@ impl<S> JobRelay<S> {
         &self.protocol
     }
 
-    /// Returns a `WakeupReason` for the next envelope in the server's inbox, even if an earlier event is
-    /// pending. This simulates a race in `JobRelay::wait`, in which an event and an envelope both
-    /// arrive just after the check for events.
+    /// Returns a `WakeupReason` for the next envelope in the server's inbox, even if an earlier
+    /// event is pending. This simulates a race in `JobRelay::wait`, in which an event and an
+    /// envelope both arrive just after the check for events.
     pub(in crate::job) fn wake_for_envelope(&self) -> Option<WakeupReason> {
         self.server_mailbox.inbox.try_recv().ok().map(WakeupReason::Envelope)
     }

@@ -77,8 +77,8 @@ struct CallSet<K> {
     id: CallSetId,
     asker: Asker,
     results: Sender<KeyedResult<K>>,
-    /// Set by `Results::detach`. Holding the `AbandonOnDrop` here keeps the calls from being abandoned
-    /// when the `Results` are dropped.
+    /// Set by `Results::detach`. Holding the `AbandonOnDrop` here keeps the calls from being
+    /// abandoned when the `Results` are dropped.
     detached: OnceLock<Arc<AbandonOnDrop>>,
 }
 
@@ -167,8 +167,9 @@ impl<K: Copy> Results<K> {
     /// over 30 MB, and the replica gets that whole backlog when it returns. To avoid both,
     /// [fail fast](Asker::fail_fast).
     ///
-    /// The end of the server still ends the calls: neither [`shutdown`](crate::Server::shutdown) nor
-    /// [`finish`](crate::Server::finish) waits for them, so a slow replica can miss the last ones.
+    /// The end of the server still ends the calls: neither [`shutdown`](crate::Server::shutdown)
+    /// nor [`finish`](crate::Server::finish) waits for them, so a slow replica can miss the last
+    /// ones.
     ///
     /// The keys must be `Copy`, because a thread of the server drops them, and cannot risk a
     /// destructor that blocks or panics.

@@ -10,8 +10,8 @@ use crate::sync::Mutex;
 /// The outbox accepts any number of answers while they total fewer bytes than this.
 const MIN_BYTES: usize = 64 << 20;
 
-/// How many refusals a full outbox still accepts, so that a call need not time out for lack of space.
-/// Each has at most 1 KiB.
+/// How many refusals a full outbox still accepts, so that a call need not time out for lack of
+/// space. Each has at most 1 KiB.
 const SPARE_REFUSALS: usize = 1 << 16;
 
 /// Queues the answers to one peer. It wraps an unbounded channel, which allocates memory only for

@@ -44,8 +44,9 @@ pub enum ReconfigureError {
         /// Where the server would [listen](crate::Config::listen) with the new configuration.
         listed: String,
     },
-    /// The field `listen` was added or removed. The server would listen where it does now, but would
-    /// treat [public addresses](crate::Rejection::PublicAddress) differently, which needs a restart.
+    /// The field `listen` was added or removed. The server would listen where it does now, but
+    /// would treat [public addresses](crate::Rejection::PublicAddress) differently, which needs a
+    /// restart.
     #[error("{}: restart server {pid} to apply that", other_filter(*.refuses_public))]
     #[non_exhaustive]
     OtherFilter {

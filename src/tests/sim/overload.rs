@@ -8,8 +8,8 @@
 //! These tests measure waits instead of checking the guarantees, and have no restarts or changes of
 //! the cluster. They check that:
 //!
-//! - beside floods to a slow reader, a message is overtaken only while it travels or awaits its turn
-//!   at the inbox, and answers keep the rate of the line ([`reader`]);
+//! - beside floods to a slow reader, a message is overtaken only while it travels or awaits its
+//!   turn at the inbox, and answers keep the rate of the line ([`reader`]);
 //! - on a full line, each flood gets at least half of its share, light traffic waits for at most
 //!   three round trips through its queue, and a probe ends ([`line`]);
 //! - events arrive in time under steady traffic, and so does a message whose only frame was lost

@@ -19,8 +19,8 @@ pub(super) struct Supervisor {
     watchdog: Watchdog,
     requests: Sender<OutputRequest>,
     asked_at: Time,
-    /// The open `OutputRequest::ReportWaits`, if any: the time step that it reported, and the channel on which
-    /// the output thread will reply.
+    /// The open `OutputRequest::ReportWaits`, if any: the time step that it reported, and the
+    /// channel on which the output thread will reply.
     pending: Option<(Duration, Receiver<DrainWaits>)>,
 }
 

@@ -171,7 +171,8 @@ impl World {
         }
     }
 
-    /// Starts a stranger that sends to the victim, with the pid of the peer or of the victim itself.
+    /// Starts a stranger that sends to the victim, with the pid of the peer or of the victim
+    /// itself.
     pub(super) fn start_stranger(&mut self, victim: Pid, peer: Pid, until: Time) {
         self.largest_id += 1;
         let pids = pick(&mut self.rng, &[[peer, victim], [peer, victim], [victim, peer]]);

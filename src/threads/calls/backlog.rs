@@ -1,8 +1,8 @@
 //! The calls that wait for a peer, or for capacity at a peer.
 //!
-//! A million calls may be waiting. Calls with equal [routes](CallRoute) would choose the same peer, so
-//! they share a queue, and only the first call of each queue, its *head*, is scheduled. A head is
-//! either *runnable*, which means that it must try to choose a peer, or *parked* until a peer
+//! A million calls may be waiting. Calls with equal [routes](CallRoute) would choose the same peer,
+//! so they share a queue, and only the first call of each queue, its *head*, is scheduled. A head
+//! is either *runnable*, which means that it must try to choose a peer, or *parked* until a peer
 //! changes its state or gains capacity.
 //!
 //! When an answer frees capacity at a peer, only the heads that wait for that capacity are

@@ -47,8 +47,8 @@ pub(super) struct Callee {
     /// wait for this peer. The field is cleared when the peer comes up again.
     pub(super) final_process: Option<(Incarnation, u64)>,
     /// How long the peer has been absent during a drain without a fixed deadline. The peer counts
-    /// as absent while it is not ready for questions, or is listed in `CallTable::unresponsive`. Calls stop
-    /// waiting for the peer once this time reaches `PEER_RESTART_TIME`.
+    /// as absent while it is not ready for questions, or is listed in `CallTable::unresponsive`.
+    /// Calls stop waiting for the peer once this time reaches `PEER_RESTART_TIME`.
     pub(super) absent_for: Duration,
     pub(super) in_flight: InFlightQuestions,
 }

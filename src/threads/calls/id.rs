@@ -5,8 +5,8 @@
 pub(crate) struct CallSetId(pub(super) u64);
 
 impl CallSetId {
-    /// The id for the calls of `ask`, which belong to no set. An `Option<CallSetId>` would make each
-    /// comparison of two calls slower.
+    /// The id for the calls of `ask`, which belong to no set. An `Option<CallSetId>` would make
+    /// each comparison of two calls slower.
     pub(super) const NONE: Self = Self(0);
 }
 

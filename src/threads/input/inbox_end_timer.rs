@@ -30,8 +30,8 @@ impl InboxEndTimer {
         self.idle_since.is_some()
     }
 
-    /// Extends the idle timeout by `suspension`, a period in which this server was suspended and could
-    /// not receive messages.
+    /// Extends the idle timeout by `suspension`, a period in which this server was suspended and
+    /// could not receive messages.
     pub(super) fn handle_suspension(&mut self, suspension: Duration) {
         self.idle_since = self.idle_since.map(|since| since + suspension);
     }

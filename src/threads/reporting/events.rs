@@ -26,7 +26,8 @@ pub(crate) struct EventChannel {
 #[derive(Debug)]
 pub(crate) struct EventSink {
     channel: Arc<EventChannel>,
-    /// The [numbers](EventChannel::send) of the events that the application might not have read yet.
+    /// The [numbers](EventChannel::send) of the events that the application might not have read
+    /// yet.
     unread: VecDeque<u64>,
     quota: EventQuota,
 }

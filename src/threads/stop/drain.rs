@@ -1,8 +1,8 @@
 //! The deadline of a drain, and what a draining server waits for.
 //!
 //! `Server::drain` has a fixed deadline. By default, the drain of a `Service` has none: the service
-//! keeps [asking](crate::threads::channels::output_request::OutputRequest::ReportWaits) for the server's [`DrainWaits`], and sets a deadline
-//! only when it gives up.
+//! keeps [asking](crate::threads::channels::output_request::OutputRequest::ReportWaits) for the
+//! server's [`DrainWaits`], and sets a deadline only when it gives up.
 
 use std::time::Duration;
 

@@ -5,9 +5,9 @@
 //! what they held, and then sends each peer a goodbye.
 //!
 //! In the input thread, `InboxEndTimer` decides when the inbox ends if the application has only
-//! dropped its outboxes. In the output thread, [`EndingTimer`] decides how long the server waits for
-//! each peer. Both give up on a peer that has been [unavailable](AbsenceTimer) for `Builder::linger`.
-//! A [`DrainDeadlines`] adds a deadline, which bounds every wait.
+//! dropped its outboxes. In the output thread, [`EndingTimer`] decides how long the server waits
+//! for each peer. Both give up on a peer that has been [unavailable](AbsenceTimer) for
+//! `Builder::linger`. A [`DrainDeadlines`] adds a deadline, which bounds every wait.
 
 use std::time::Duration;
 
@@ -59,8 +59,8 @@ impl Ending {
     }
 }
 
-/// Measures how long a peer has been unable to send or receive. After `Builder::linger`, the peer is
-/// *lost*: this server no longer waits for it before exiting.
+/// Measures how long a peer has been unable to send or receive. After `Builder::linger`, the peer
+/// is *lost*: this server no longer waits for it before exiting.
 ///
 /// The table in the [parent module](super) lists the three timers of this type.
 #[derive(Clone, Copy, Debug)]
@@ -83,8 +83,8 @@ impl AbsenceTimer {
         self.since = None;
     }
 
-    /// Extends the wait for the peer by `suspension`, the time for which this server was suspended. This
-    /// server could not have noticed the peer coming back during that time.
+    /// Extends the wait for the peer by `suspension`, the time for which this server was suspended.
+    /// This server could not have noticed the peer coming back during that time.
     pub(crate) fn handle_suspension(&mut self, suspension: Duration) {
         self.since = self.since.map(|since| since + suspension);
     }

@@ -2,9 +2,9 @@
 //! because of Ctrl-Z or a frozen virtual machine.
 //!
 //! Healthy peers seem silent during a suspension, so the thread extends its timers afterwards,
-//! through the methods called `handle_suspension`. If you add a timer that waits for a peer, give it
-//! such a method. Three kinds of times are not adjusted: the timeouts of `ask` and `flush`, because
-//! their callers expect to return on time, the times in the diagnosis of an outage, and the
+//! through the methods called `handle_suspension`. If you add a timer that waits for a peer, give
+//! it such a method. Three kinds of times are not adjusted: the timeouts of `ask` and `flush`,
+//! because their callers expect to return on time, the times in the diagnosis of an outage, and the
 //! intervals of periodic work.
 //!
 //! It would be simpler to stop the clock during a suspension. But the two threads share the clock,

@@ -25,8 +25,8 @@ pub(crate) struct QueuedBytes {
     full: bool,
 }
 
-/// Counts one queued frame body against its connection's memory limit (see `QueuedBytes`), until this
-/// guard is dropped.
+/// Counts one queued frame body against its connection's memory limit (see `QueuedBytes`), until
+/// this guard is dropped.
 pub(crate) struct QueuedBytesGuard {
     bytes: usize,
     sum: Arc<AtomicUsize>,

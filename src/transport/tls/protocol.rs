@@ -1,7 +1,7 @@
 //! Mutual TLS 1.3 between servers, without sockets, clock or threads.
 //!
-//! 1. A [`TlsClient`] and an [`TlsAcceptor`] complete a handshake with raw public keys (RFC 7250). Each
-//!    side accepts only keys that the configuration lists.
+//! 1. A [`TlsClient`] and an [`TlsAcceptor`] complete a handshake with raw public keys (RFC 7250).
+//!    Each side accepts only keys that the configuration lists.
 //! 2. The acceptor sends [`CONFIRMATION`]. TLS itself does not tell a client that its key was
 //!    accepted.
 //! 3. The client sends [frames](framing). The acceptor sends nothing more.

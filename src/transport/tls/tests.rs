@@ -32,8 +32,9 @@ fn keyring() -> Arc<Keyring> {
     Arc::new(Keyring { secret, peers })
 }
 
-/// A frame sender that is connected to a frame receiver. The test's thread does the work of the input and output
-/// threads of both servers. Only the connection attempt runs on a thread of its own.
+/// A frame sender that is connected to a frame receiver. The test's thread does the work of the
+/// input and output threads of both servers. Only the connection attempt runs on a thread of its
+/// own.
 struct Pair {
     sender: TransportBinding,
     frame_sender: Box<dyn FrameSender>,
@@ -66,8 +67,8 @@ impl Pair {
         }
     }
 
-    /// Receives frames, and polls the frame sender whenever the sender's output thread would be woken.
-    /// Returns the number of frames once no further wake-up comes.
+    /// Receives frames, and polls the frame sender whenever the sender's output thread would be
+    /// woken. Returns the number of frames once no further wake-up comes.
     fn receive_all(&mut self) -> usize {
         let mut frames = 0;
         loop {
@@ -141,8 +142,8 @@ fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
     assert_eq!(frame_receiver.poll_rejection(), None);
 }
 
-/// The frame sender never connects, as may be the case for a peer that has ended. So only the incoming
-/// connection can cause the lookup.
+/// The frame sender never connects, as may be the case for a peer that has ended. So only the
+/// incoming connection can cause the lookup.
 #[test]
 fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let keys = keyring();
@@ -224,8 +225,8 @@ fn an_address_that_leads_back_to_this_server_causes_a_rejection_only_if_it_is_th
             let mut stream = UnixStream::connect(path).unwrap();
             let socket = OwnedFd::from(stream.try_clone().unwrap()).into();
             let error = opener.open(socket, &candidate, Some(&keys), BOUND).err().unwrap();
-            // Wait until the frame receiver has closed the connection. It may have done so already, in which
-            // case these calls can fail.
+            // Wait until the frame receiver has closed the connection. It may have done so already,
+            // in which case these calls can fail.
             let _ = stream.shutdown(Shutdown::Write);
             let _ = stream.read_to_end(&mut Vec::new());
             error.cause

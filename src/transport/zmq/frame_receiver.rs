@@ -246,8 +246,8 @@ impl Drop for ZmqFrameReceiver {
     }
 }
 
-/// Fails unless the process can open [`REQUIRED_DESCRIPTORS`] more file descriptors. The check opens sockets
-/// rather than files, because a sandbox might deny access to the file system.
+/// Fails unless the process can open [`REQUIRED_DESCRIPTORS`] more file descriptors. The check
+/// opens sockets rather than files, because a sandbox might deny access to the file system.
 fn check_free_descriptors() -> io::Result<()> {
     let mut sockets = Vec::with_capacity(REQUIRED_DESCRIPTORS);
     for _ in 0..REQUIRED_DESCRIPTORS {

@@ -50,8 +50,8 @@ impl ByteLimit {
     /// Returns whether envelopes of `buffer` may enter the inbox.
     ///
     /// The limit has two exceptions. If part of a batch is in the inbox, the rest may follow,
-    /// because the whole batch is already counted. An occasional [drop check](DropCheckSchedule) also
-    /// tests whether the application has dropped the inbox.
+    /// because the whole batch is already counted. An occasional [drop check](DropCheckSchedule)
+    /// also tests whether the application has dropped the inbox.
     pub(super) fn admits(
         &mut self,
         buffer: BufferUsage,

@@ -49,7 +49,8 @@ impl InboxChannel {
         Ok(())
     }
 
-    /// Forgets the expendable envelopes that the application has read. Returns [`taken`](Self::taken).
+    /// Forgets the expendable envelopes that the application has read. Returns
+    /// [`taken`](Self::taken).
     pub(super) fn forget_taken(&mut self) -> u64 {
         let taken = self.taken();
         while self.expendable.pop_front_if(|position| *position <= taken).is_some() {}

@@ -45,9 +45,9 @@ impl DropCheckSchedule {
     /// Returns the schedule after the application has read a whole payload, or `None` if it starts
     /// over.
     ///
-    /// The new `check_delay` is at least 1.5 times the reader's last pause, so another pause of that
-    /// length causes no check. A check doubles `check_delay` and a read at most halves it, so even
-    /// with an irregular reader the checks cannot outnumber the reads for long.
+    /// The new `check_delay` is at least 1.5 times the reader's last pause, so another pause of
+    /// that length causes no check. A check doubles `check_delay` and a read at most halves it, so
+    /// even with an irregular reader the checks cannot outnumber the reads for long.
     #[cold]
     pub(super) fn after_read(self) -> Option<Self> {
         let check_delay = (self.pause * 3 / 2).max(self.check_delay / 2);

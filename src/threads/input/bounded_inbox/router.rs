@@ -60,9 +60,9 @@ impl InboxRouter {
 }
 
 impl Drop for InboxRouter {
-    /// Ends all open calls with `CallsEndCause::Failed`, because no answer can reach them any more. This
-    /// matters only if a thread of the server has failed. Otherwise the calls have already ended,
-    /// with a more precise reason.
+    /// Ends all open calls with `CallsEndCause::Failed`, because no answer can reach them any more.
+    /// This matters only if a thread of the server has failed. Otherwise the calls have already
+    /// ended, with a more precise reason.
     fn drop(&mut self) {
         self.call_table.lock().end(CallsEndCause::Failed);
     }

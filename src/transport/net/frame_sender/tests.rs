@@ -1,5 +1,5 @@
-//! A frame sender to a peer whose name has several addresses. Each test plays DNS and the servers at
-//! those addresses, so it sees every lookup and handshake, and decides when and how they end.
+//! A frame sender to a peer whose name has several addresses. Each test plays DNS and the servers
+//! at those addresses, so it sees every lookup and handshake, and decides when and how they end.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -244,8 +244,8 @@ fn only_the_new_address_counts_once_the_name_has_moved() {
     }
 }
 
-/// Refused attempts reveal a crash, so the frame sender must report them without waiting for its search
-/// at the peer's other addresses.
+/// Refused attempts reveal a crash, so the frame sender must report them without waiting for its
+/// search at the peer's other addresses.
 #[test]
 fn a_slow_search_finds_the_peer_while_failures_at_its_last_address_are_reported() {
     let mut bench = Bench::new();

@@ -1,9 +1,9 @@
 //! Protects the server against floods of unauthenticated connections. This module decides which of
 //! these connections are kept open, and when each may use CPU time for its handshake.
 //!
-//! There are two pools, one for each [`ConnectionOrigin`]: connections from known addresses of peers, and
-//! connections from elsewhere. Each pool has its own connection limit and its own CPU time budget,
-//! so a flood from elsewhere cannot evict or starve a handshake from a peer's address.
+//! There are two pools, one for each [`ConnectionOrigin`]: connections from known addresses of
+//! peers, and connections from elsewhere. Each pool has its own connection limit and its own CPU
+//! time budget, so a flood from elsewhere cannot evict or starve a handshake from a peer's address.
 //!
 //! Within a pool, the address with the most connections is the first to have a connection evicted,
 //! and the last to get CPU time. A flood from a few addresses therefore cannot lock out even a peer
@@ -81,7 +81,8 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
     }
 
     /// Adds a connection without checking the limit on unauthenticated connections. To enforce the
-    /// limit, the caller must then close the connections that [`next_to_evict`](Self::next_to_evict) returns.
+    /// limit, the caller must then close the connections that
+    /// [`next_to_evict`](Self::next_to_evict) returns.
     pub(super) fn insert(&mut self, id: Id, source: ConnectionSource, now: Instant) {
         self.sources.insert(id, source);
         let slot = HandshakeSlot { id, deadline: now + ACCEPT_TIMEOUT, is_readable: false };
@@ -148,8 +149,8 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
     }
 }
 
-/// The unauthenticated connections of one [`ConnectionOrigin`]: either those from the peers' addresses, or
-/// all others. They share a connection limit and a CPU time budget.
+/// The unauthenticated connections of one [`ConnectionOrigin`]: either those from the peers'
+/// addresses, or all others. They share a connection limit and a CPU time budget.
 struct HandshakePool<Id> {
     /// The connections of each address, the oldest first. No queue is empty.
     queues: BTreeMap<Option<IpAddr>, VecDeque<HandshakeSlot<Id>>>,

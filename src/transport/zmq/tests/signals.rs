@@ -16,8 +16,8 @@ fn an_interrupted_socket_binds_connects_and_releases_its_address() {
         let address = harness::free_address();
         let url = format!("tcp://{address}");
         for _ in 0..50 {
-            // Keep the context alive, so that only the frame receiver's `Drop` can release the address.
-            // Terminating the context would release it too.
+            // Keep the context alive, so that only the frame receiver's `Drop` can release the
+            // address. Terminating the context would release it too.
             let context = Arc::new(zmq::Context::new());
             let frame_receiver =
                 ZmqFrameReceiver::bind(Arc::clone(&context), PEER, &Endpoint::parse(&url), 1_000)
