@@ -12,7 +12,8 @@ use crate::link::frame::{STREAMS, StreamId};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PerStream<T> {
     values: [T; STREAMS],
-    /// The values from this index on were never borrowed mutably, so they are still the default.
+    /// How many of the first `values` are in use. The remaining values were never borrowed mutably,
+    /// so they are still the default.
     used: usize,
 }
 

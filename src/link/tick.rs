@@ -1,4 +1,4 @@
-//! Aligns timers.
+//! Rounds deadlines up, so that the timers of different peers expire together.
 
 use std::time::Duration;
 

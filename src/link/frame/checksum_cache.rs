@@ -9,16 +9,17 @@ use crate::link::FrameSizes;
 /// fragment on a fast link.
 const PIECE: usize = FrameSizes::DEFAULT.max;
 
-/// Caches a checksum for each piece of a body. The first transport that sends a piece computes its
-/// checksum, and those for the other peers reuse it. A fragment that does not match a piece exactly
-/// gets its checksum computed anew for each peer.
+/// Caches a checksum for each piece of a body. The checksum is computed when the piece is sent to
+/// the first peer, and is reused for the other peers. A fragment that does not match a piece
+/// exactly gets its checksum computed anew for each peer.
 ///
 /// The cache is not part of a payload's content, so any two `ChecksumCache` compare as equal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ChecksumCache {
-    /// `None` if the sums are not shared.
+    /// The checksum of each piece, once it has been computed. `None` if the body's checksums are
+    /// not cached.
     pieces: Option<Arc<[OnceLock<u32>]>>,
-    /// The piece at which the body of this payload or fragment begins.
+    /// The index of the piece at which the body of this payload or fragment begins.
     #[cfg_attr(not(any(feature = "zmq", test)), expect(dead_code, reason = "TLS needs no sums"))]
     first: u32,
 }

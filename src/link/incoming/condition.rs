@@ -8,8 +8,8 @@ use crate::link::PeerPresence;
 use crate::link::frame::{InboxState, ServerPhase};
 
 impl IncomingLink {
-    /// Returns whether the peer's current process has announced that it is leaving because its
-    /// work is done, rather than because it was stopped.
+    /// Returns whether the peer's current process has said goodbye because its work is done, rather
+    /// than because it is shutting down or has removed this server.
     pub(crate) fn has_finished_sending(&self) -> bool {
         let goodbye = self.process.as_ref().and_then(PeerProcess::standing_goodbye);
         goodbye.is_some_and(|goodbye| goodbye.phase == ServerPhase::Finished)
@@ -23,8 +23,9 @@ impl IncomingLink {
     /// - has announced that its process has ended, or that it has removed this server, or
     /// - has restarted or started late, and has not yet confirmed a frame from this server.
     ///
-    /// This server gives such a peer a limited time to come back, for example by restarting. A slow
-    /// shutdown must not use up that time, so shutting down is not on the list.
+    /// This server gives a peer that cannot send a limited time to come back, for example by
+    /// restarting. A peer that is still shutting down is not on the list, because a slow shutdown
+    /// must not use up that time.
     pub(crate) fn cannot_send(&self) -> bool {
         match self.presence() {
             _ if self.has_finished_sending() => false,
@@ -96,8 +97,9 @@ impl IncomingLink {
         }
     }
 
-    /// Returns the condition of a peer that is heard, but does not confirm this server's frames.
-    /// That is normal for a new process, until this server has had time to connect to it.
+    /// Returns the condition of a peer that is heard, but does not confirm this server's frames. A
+    /// new process of the peer normally confirms nothing until this server has had time to connect
+    /// to it.
     fn unconfirmed_condition(&self) -> PeerCondition {
         if self.detector.lacks_confirmation() {
             PeerCondition::OneWay

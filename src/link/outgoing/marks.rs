@@ -7,8 +7,9 @@ use super::streams::SendStreams;
 use crate::link::frame::{STREAMS, SequenceNumber, StreamId};
 use crate::time::Time;
 
-/// The point in a stream up to which a flush waits: the newest payloads with an ordinary envelope
-/// or a response (an answer or a reply) at the moment when the mark was made.
+/// The point in a stream up to which a flush waits. A flush waits for ordinary envelopes and for
+/// *responses* (answers and replies). The mark records the newest payloads that held such envelopes
+/// when it was made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StreamMark {
     pub(super) stream: StreamId,
@@ -34,8 +35,8 @@ impl StreamMark {
         })
     }
 
-    /// Returns whether an envelope up to the mark must still enter the peer's inbox. Those that
-    /// were returned to the sender do not count, and responses count only while they are
+    /// Returns whether an envelope up to the mark must still enter the peer's inbox. Envelopes that
+    /// were returned to the application do not count. Responses count only while they are
     /// [awaited](Self::awaits_responses).
     pub(crate) fn is_pending(self, streams: &SendStreams, peer: &PeerView, now: Time) -> bool {
         let queue = &streams[self.stream];

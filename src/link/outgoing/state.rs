@@ -1,7 +1,7 @@
 //! The states through which a sender goes when it closes its link to a peer.
 //!
-//! A link normally goes from `Open` through `Closing` to `Closed`. The test in `link/tests.rs`
-//! shows this frame by frame.
+//! A link normally goes from `Open` through `Closing` to `Closed`. A test in `link/tests.rs` shows
+//! this frame by frame.
 
 /// Whether a link is open, closing or closed. The method [`after`](Self::after) defines the
 /// transitions between these states.
@@ -25,7 +25,7 @@ pub(super) enum LinkState {
 /// What changes the state of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LinkEvent {
-    /// This server has sent its last message.
+    /// This server is ending, and has queued its last message.
     Leave,
     /// This server has removed the peer from its configuration.
     Remove,

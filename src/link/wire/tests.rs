@@ -207,7 +207,8 @@ fn arrival_beyond_the_last_sequence_is_rejected() {
     header.acknowledgement.streams[0] = StreamProgress::up_to(StreamPosition::start_of(last));
     let mut bytes = encode_header(&header, &Payload::HEARTBEAT);
     assert!(decode(&bytes, Bytes::new()).is_ok());
-    // One payload waits for the inbox.
+    // Claim that one payload waits for the inbox, which puts `arrived` beyond the last valid
+    // sequence number.
     bytes[136] = 1;
     assert_eq!(decode(&bytes, Bytes::new()), Err(DecodeError::Field("arrived")));
 }

@@ -11,7 +11,8 @@ pub(super) fn frame(sequence: u64, offset: u32, payload: Payload) -> Frame {
     Frame { header: FrameHeader { position, ..header(1) }, payload }
 }
 
-/// A frame that carries these bytes of the payload with this sequence.
+/// Returns a frame that carries the range `bytes` of the payload `of`, which has the number
+/// `sequence`.
 pub(super) fn fragment(sequence: u64, of: &Payload, bytes: std::ops::Range<usize>) -> Frame {
     let offset = u32::try_from(bytes.start).unwrap();
     frame(sequence, offset, of.slice(bytes.start, bytes.len()))
@@ -57,7 +58,7 @@ fn resent_fragments_may_have_other_boundaries() {
     incoming.receive(fragment(1, &whole, 0..59), 3);
     incoming.receive(fragment(1, &whole, 30..60), 4);
     assert_eq!(arrived(&mut incoming), Some(&whole));
-    // The whole payload arrives in one frame, after a part of it.
+    // A fragment arrives first, and then the whole payload in one frame.
     incoming.receive(fragment(2, &whole, 0..40), 5);
     incoming.receive(frame(2, 0, whole.clone()), 6);
     incoming.pop_next(at(7));

@@ -6,7 +6,7 @@ use crate::tests::fixtures::for_each_seed;
 
 const OTHER: StreamId = StreamId::QUESTIONS;
 
-/// The same frame in another stream.
+/// Returns `frame`, moved to `stream`.
 fn on(stream: StreamId, frame: Frame) -> Frame {
     Frame { header: FrameHeader { stream, ..frame.header }, ..frame }
 }
@@ -49,7 +49,8 @@ fn the_next_arrival_stays_the_same_until_it_is_removed() {
     assert_eq!(arrived(&mut incoming), Some(&single(b"second")));
 }
 
-/// If the peer sends another large payload, it must have dropped the incomplete one.
+/// The peer sends only one large payload at a time. If it begins a second one, it must have dropped
+/// the incomplete first one.
 #[test]
 fn a_large_payload_replaces_an_incomplete_one_of_another_stream() {
     let mut incoming = incoming(10_000);

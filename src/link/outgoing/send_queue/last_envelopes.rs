@@ -19,7 +19,8 @@ pub(super) struct EnvelopePosition {
 }
 
 impl EnvelopeClass {
-    /// Returns the last envelope of this class in the payload with this sequence.
+    /// Returns the position of a payload's last envelope of this class, if it has one. `sequence`
+    /// and `slots` describe the payload.
     pub(super) fn last_in(
         self,
         sequence: SequenceNumber,
@@ -33,7 +34,8 @@ impl EnvelopeClass {
     }
 }
 
-/// The newest envelope of each class that a stream has queued. It may have been acknowledged since.
+/// The position of the newest envelope of each `EnvelopeClass` that a stream has queued. These
+/// envelopes may have been acknowledged since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LastEnvelopes {
     ordinary: Option<EnvelopePosition>,

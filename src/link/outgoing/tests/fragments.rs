@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A link to a peer that is up, with frames of 100 bytes. Several of them can be in flight.
+/// Returns a link to a peer that is up. Its frames carry at most 100 bytes, and several frames can
+/// be in flight.
 pub(super) fn with_small_frames() -> OutgoingLink {
     let frames = FrameSizes { min: 100, max: 100 };
     let mut outgoing =
@@ -15,7 +16,8 @@ pub(super) fn single(bytes: usize) -> Payload {
     fixtures::single(&vec![7; bytes])
 }
 
-/// A status of a peer that accepts large messages and acknowledges everything before this position.
+/// Returns a status of a peer that accepts large messages. The peer acknowledges the payloads
+/// before `next`, and has received the first `offset` bytes of payload `next`.
 pub(super) fn partial_ack(millis: u64, next: u64, offset: u32) -> PeerStatus {
     let mut status = ack(millis, next);
     status.received_ack.streams[MAILBOX].arrived.offset = offset;
@@ -83,7 +85,8 @@ fn resending_starts_from_what_the_peer_has() {
     // The peer received more of the earlier frames than it had acknowledged.
     outgoing.handle_status(&partial_ack(5, 1, 300)).unwrap();
     assert_eq!(sent_fragments(&mut outgoing, 5)[0], (1, 300, 100));
-    // The peer discarded a part, because it accepted frames of another process for a while.
+    // The peer has discarded some fragments, as it does when it switches to another process of this
+    // server for a while.
     let mut lost = partial_ack(6, 1, 100);
     lost.received_ack.streams[MAILBOX].nack = Some(outgoing.streams[MAILBOX].epoch);
     outgoing.handle_status(&lost).unwrap();

@@ -98,8 +98,9 @@ fn traffic_in_another_stream_does_not_hide_that_a_peer_was_added_again() {
     assert_eq!(announced_at, [100, 1_100, 2_100]);
 }
 
-/// A peer takes a phase beyond that of the last goodbye as a sign that this server has returned.
-/// If the phase went back, the peer would therefore ignore the goodbye of the second removal.
+/// If the peer has seen a later phase than that of a goodbye, it treats the goodbye as cancelled.
+/// So if the phase went back from `Finished` to `Running`, the peer would ignore the goodbye of the
+/// second removal.
 #[test]
 fn phase_does_not_go_back_when_a_peer_is_added_again() {
     let mut outgoing = connected();

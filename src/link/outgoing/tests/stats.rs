@@ -19,7 +19,7 @@ fn oldest(outgoing: &OutgoingLink, millis: u64) -> Option<Duration> {
     outgoing.stats(at(millis)).oldest_unacknowledged
 }
 
-/// A link that just measured its round trip.
+/// Returns a link that has just measured its round trip.
 fn with_rtt() -> OutgoingLink {
     let mut outgoing = outgoing();
     // The window is so large that filling it does not trigger a request for an acknowledgement.

@@ -8,7 +8,8 @@ pub(super) fn sent_on(outgoing: &mut OutgoingLink, millis: u64) -> Vec<(StreamId
     data_frames(outgoing, millis).map(|frame| (frame.header.stream, frame.payload.len())).collect()
 }
 
-/// The peer acknowledges everything before these sequences.
+/// Returns a status that acknowledges the payloads before `mailbox` on the mailbox's stream, and
+/// those before `other` on the stream `OTHER`.
 fn ack_of_streams(millis: u64, mailbox: u64, other: u64) -> PeerStatus {
     let mut status = ack(millis, mailbox);
     let next = StreamPosition::start_of(SequenceNumber::from_wire(other).unwrap());
@@ -90,7 +91,8 @@ fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
         outgoing.handle_status(&status).unwrap();
     }
 
-    // Ten seconds later, the acknowledgement of a part of the next window starts a probe.
+    // More than ten seconds later, the shortest transit time has expired, so the next
+    // acknowledgement starts a probe. It covers only half of the frames in flight.
     let sent = data_frames(&mut outgoing, 11_000).map(|frame| frame.header.position);
     let sent: Vec<_> = sent.collect();
     status.heard_at = at(11_001);

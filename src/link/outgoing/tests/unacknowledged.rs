@@ -1,4 +1,5 @@
-//! Which kinds of envelopes the peer still lacks. That decides how long an ending server waits.
+//! Tests that a link knows which kinds of envelopes the peer still lacks. Those kinds decide how
+//! long an ending server waits.
 
 use fastrand::Rng;
 
@@ -36,7 +37,8 @@ impl UnacknowledgedKinds {
         }
     }
 
-    /// Looks at each envelope that the link would report if it ended now.
+    /// Finds the kinds by examining each envelope that the link would report as undelivered if it
+    /// ended now.
     fn by_scanning(mut outgoing: OutgoingLink) -> Self {
         outgoing.cut_entered();
         let payloads: Vec<_> = outgoing.into_undelivered().map(|it| it.payload).collect();
@@ -48,7 +50,8 @@ impl UnacknowledgedKinds {
     }
 }
 
-/// Sends the batches, and lets this many envelopes of the first one enter the peer's inbox.
+/// Sends the batches, and lets `entered` envelopes of the first batch enter the peer's inbox.
+/// Returns the kinds of envelopes that the peer still lacks.
 fn lacks_after(entered: u32, batches: &[Payload]) -> UnacknowledgedKinds {
     let mut outgoing = connected();
     for batch in batches {
