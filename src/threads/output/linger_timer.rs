@@ -8,7 +8,7 @@ use crate::link::{LingerStage, PeerView};
 use crate::threads::stop::drain::{DrainDeadlines, PEER_RESTART_TIME};
 use crate::time::Time;
 
-/// Times how long the outboxes wait for one peer that is stopping or away.
+/// Times how long the outboxes wait for one peer that is exiting or away.
 ///
 /// With a plain timer, two servers could deadlock, and a peer in a crash loop could block the
 /// messages to healthy peers for ever. The documentation of
@@ -17,9 +17,9 @@ use crate::time::Time;
 pub(super) struct LingerTimer {
     linger: Duration,
     heartbeat: Duration,
-    /// The total time that the peer has spent stopping (`stopped_for`) and away (`away_for`), not
-    /// counting the current stage. Both totals are reset once the peer has been present for the
-    /// linger time.
+    /// The total time that the peer has spent in the stages `Exiting` (`stopped_for`) and `Away`
+    /// (`away_for`), not counting the current stage. Both totals are reset once the peer has been
+    /// present for the linger time.
     stopped_for: Duration,
     away_for: Duration,
     /// The peer's current process. `earlier_stops` is the part of `stopped_for` that the peer's
@@ -29,7 +29,7 @@ pub(super) struct LingerTimer {
     stage: LingerStage,
     /// When the peer entered `stage`.
     since: Time,
-    /// How far this server has received the streams of a stopping peer, as last returned by
+    /// How far this server has received the streams of an exiting peer, as last returned by
     /// [`PeerView::receive_progress`]. `received_at` is when that value last changed.
     receive_progress: [StreamProgress; STREAMS],
     received_at: Time,
@@ -73,9 +73,9 @@ impl LingerTimer {
         self.ends_at = match self.stage {
             LingerStage::Present => None,
             // A peer that has drained may take any time to exit, so only this server's own drain
-            // limits the wait. If the peer is waiting for this server in turn, the peer logs that.
-            // Giving up here would only move the loss from the stopping peer to this server, which
-            // nobody is watching.
+            // limits the wait. If the two servers wait for each other, the peer logs that. Giving
+            // up here would not prevent a loss. The loss would only occur on this server, which
+            // nobody is watching, instead of on the peer that is being stopped.
             LingerStage::Exiting if peer.has_begun_drain() && !is_in_crash_loop => Some(deadline),
             _ if was_over || peer.has_finished_and_closed() => Some(now),
             LingerStage::Exiting => Some(self.end_of_stop(peer, now).min(deadline)),
@@ -86,7 +86,7 @@ impl LingerTimer {
         self.is_over(now)
     }
 
-    /// Returns whether the peer has been present, or has been stopping, for at least
+    /// Returns whether the peer has been present, or has been exiting, for at least
     /// `PEER_RESTART_TIME`. A peer in a crash loop is assumed not to stay that long.
     pub(super) fn is_steadily_up(&self, now: Time) -> bool {
         self.stage != LingerStage::Away && now >= self.since + PEER_RESTART_TIME
@@ -122,11 +122,12 @@ impl LingerTimer {
         self.since = began_at;
     }
 
-    /// Returns when to give up on a peer that is stopping without a drain, or in a crash loop.
+    /// Returns when to give up on an exiting peer that has not drained, or that is in a crash loop.
     ///
-    /// The wait needs a limit, because it could be part of a deadlock. The peer may be waiting for
-    /// a third server, which waits for this server. Or the peer waits for this server to take its
-    /// last messages, while the thread that reads this server's inbox is blocked on the outbox.
+    /// The wait needs a limit, because it could be part of a deadlock. For example, the peer may be
+    /// waiting for a third server, which waits for this server. Or the peer may be waiting for this
+    /// server to read its last messages, while the application's reading thread is blocked in a
+    /// `send` to that peer.
     fn end_of_stop(&mut self, peer: &PeerView, now: Time) -> Time {
         let lingered_at = self.since + self.time_to_exit().saturating_sub(self.stopped_for);
         if peer.has_left() {
@@ -141,7 +142,7 @@ impl LingerTimer {
         stuck_at.min(lingered_at)
     }
 
-    /// Returns how long the outboxes wait for a stopping peer to exit: 80 % of the linger time.
+    /// Returns how long the outboxes wait for an exiting peer: 80 % of the linger time.
     ///
     /// The wait must end before the peer's `shutdown` gives up, which happens after the linger
     /// time. A much shorter wait would return messages during restarts that are merely slow.

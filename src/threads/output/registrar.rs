@@ -9,9 +9,10 @@ use crate::sync::Mutex;
 
 /// The sending end of the channel of new outboxes, which the output thread can close.
 ///
-/// Closing takes a lock, because it would not be safe for the output thread to empty the channel
-/// and then drop it. An outbox that was opened between these two steps would accept messages, and
-/// neither a flush nor `finish` would notice their loss.
+/// The sender is behind a lock, so that closing cannot race with `register`. Without the lock, the
+/// output thread would have to empty the channel and then drop it. An outbox that was opened
+/// between these two steps would accept messages, and neither a flush nor `finish` would notice
+/// their loss.
 #[derive(Clone, Debug)]
 pub(crate) struct OutboxRegistrar(Arc<Mutex<Option<Sender<OutboxReceiver>>>>);
 

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// How long the outboxes may wait for the reader in total before the server warns.
+/// The server warns once its outboxes have waited this long, in total, for the application to read
+/// its `Returned` events.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// Adds up how long the outboxes wait for the application to read its events. Timing a single wait
-/// would miss a slow reader, because each event that it takes ends the wait.
+/// would miss a slow reader, because a wait can end as soon as the application reads one event.
 #[derive(Debug, Default)]
 pub(super) struct SlowReaderTimer {
     total: Duration,

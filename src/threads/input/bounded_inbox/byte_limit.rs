@@ -49,9 +49,10 @@ impl ByteLimit {
 
     /// Returns whether envelopes of `buffer` may enter the inbox.
     ///
-    /// The limit has two exceptions. If part of a batch is in the inbox, the rest may follow,
-    /// because the whole batch is already counted. An occasional [drop check](DropCheckSchedule)
-    /// also tests whether the application has dropped the inbox.
+    /// Once the limit is reached, envelopes may enter in only two cases. In the first, part of
+    /// their batch is in the inbox, so the whole batch is already counted. In the second, a
+    /// [drop check](DropCheckSchedule) is due, which sends envelopes to find out whether the
+    /// application has dropped the inbox.
     pub(super) fn admits(
         &mut self,
         buffer: BufferUsage,
@@ -72,8 +73,8 @@ impl ByteLimit {
         (self.bytes + bytes) / 3 <= self.limit / 2
     }
 
-    /// Returns whether the unread envelopes have reached the limit. An empty inbox never has, even
-    /// if the limit is 0.
+    /// Returns whether the unread envelopes have reached the limit. Returns `false` for an empty
+    /// inbox, even if the limit is 0.
     pub(super) fn is_reached(&mut self, channel: &InboxChannel) -> bool {
         if self.bytes >= self.limit {
             self.release(channel.taken());
@@ -89,14 +90,15 @@ impl ByteLimit {
     /// and a dropped inbox then goes unnoticed. An inbox that holds only one payload always allows
     /// a check, however large that payload is.
     ///
-    /// The channel also limits the number of envelopes. At that limit a send fails and takes no
-    /// memory, so the checks may continue.
+    /// A check is also allowed if the channel already holds its maximum number of envelopes. The
+    /// send then fails in any case, and so takes no memory.
     pub(super) fn may_check_for_drop(&self, channel: &InboxChannel) -> bool {
         let has_space = self.bytes < self.limit.saturating_mul(2) || self.buffers.len() == 1;
         has_space || !channel.has_capacity()
     }
 
-    /// Counts `buffer` until the application has taken the first `entered` envelopes.
+    /// Counts `buffer` against the limit until the application has read `entered` envelopes in
+    /// total. `entered` is the position of the buffer's newest envelope in the inbox.
     ///
     /// If only some of the buffer's envelopes fit into the inbox, the caller calls this method
     /// again once more of them have entered. The buffer still counts only once.

@@ -18,8 +18,9 @@ pub(super) type SendResult = Result<(), TrySendError<Envelope>>;
 pub(crate) struct InboxChannel {
     sender: Sender<Envelope>,
     entered: u64,
-    /// The positions, as counted by `entered`, of the envelopes that are not ordinary messages,
-    /// such as questions. Leaving these unread does not count as a loss.
+    /// The positions of the envelopes that are not ordinary messages, such as questions. Leaving
+    /// these unread does not count as a loss. An envelope's position is the value of `entered` just
+    /// after it was sent.
     pub(super) expendable: VecDeque<u64>,
     is_draining: bool,
 }
@@ -49,8 +50,8 @@ impl InboxChannel {
         Ok(())
     }
 
-    /// Forgets the expendable envelopes that the application has read. Returns
-    /// [`taken`](Self::taken).
+    /// Removes from `expendable` the envelopes that the application has read. Returns how many
+    /// envelopes it has read in total, as [`taken`](Self::taken) does.
     pub(super) fn forget_taken(&mut self) -> u64 {
         let taken = self.taken();
         while self.expendable.pop_front_if(|position| *position <= taken).is_some() {}

@@ -23,7 +23,7 @@ pub(super) struct DropCheckSchedule {
     paused_at: Option<Time>,
     /// How long the application has read nothing, counted from `paused_at`.
     pause: Duration,
-    /// The length of the pause at which the next check is due.
+    /// How long the application must read nothing before the next check is due.
     check_delay: Duration,
 }
 
@@ -42,8 +42,8 @@ impl DropCheckSchedule {
         is_due
     }
 
-    /// Returns the schedule after the application has read a whole payload, or `None` if it starts
-    /// over.
+    /// Returns the schedule that applies after the application has read a whole payload. Returns
+    /// `None` if the delay is back at `MIN_CHECK_DELAY`, so that the schedule starts over.
     ///
     /// The new `check_delay` is at least 1.5 times the reader's last pause, so another pause of
     /// that length causes no check. A check doubles `check_delay` and a read at most halves it, so

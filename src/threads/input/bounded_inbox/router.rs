@@ -23,9 +23,9 @@ impl InboxRouter {
         }
     }
 
-    /// Returns the envelope as the application should get it, if it belongs in the inbox. An
-    /// answer goes to its call instead. A question is dropped if it has expired by `peer_time`, a
-    /// time on its sender's clock.
+    /// Prepares an envelope for the inbox, or returns `None` if it does not belong there. An answer
+    /// goes to its call instead. A question is dropped if its deadline has passed at `peer_time`,
+    /// which is a time on the sender's clock.
     #[inline]
     pub(super) fn route(&self, mut envelope: Envelope, peer_time: Time) -> Option<Envelope> {
         if envelope.role.is_received_answer() {

@@ -1,4 +1,4 @@
-//! An input thread for tests, which hold the other ends of its channels.
+//! A test bench: an input thread whose channels lead to the test instead of to other threads.
 
 use std::collections::VecDeque;
 
@@ -134,15 +134,15 @@ impl Bench {
         self.input.turn(at(millis)).unwrap()
     }
 
-    /// Runs a turn after which the thread waits.
+    /// Runs a turn, and returns what the thread then waits for. Panics if it does not wait.
     pub(super) fn waits(&mut self, millis: u64) -> InputWait {
         let next = self.turn(millis);
         let InputStep::Wait(wait) = next else { panic!("{next:?}") };
         wait
     }
 
-    /// Runs a turn after which the thread waits. Returns whether it waits because the inbox is
-    /// full.
+    /// Runs a turn, and panics unless the thread then waits. Returns whether it waits because the
+    /// inbox is full.
     pub(super) fn is_full(&mut self, millis: u64) -> bool {
         self.waits(millis).timeout.is_some_and(|timeout| timeout <= INBOX_POLL_INTERVAL)
     }

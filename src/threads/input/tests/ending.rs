@@ -1,4 +1,4 @@
-//! When the inbox ends, and when the thread does.
+//! Tests when the inbox ends, and when the input thread exits.
 
 use super::*;
 use crate::link::frame::{Acknowledgement, InboxState, ServerPhase};
@@ -16,7 +16,8 @@ fn the_input_thread_ends_after_the_output_thread() {
     assert_eq!(bench.input.turn(at(1)).unwrap(), InputStep::End, "the output thread has ended");
 }
 
-/// The output thread of a leaving server passes on the removal of its last peer, and exits at once.
+/// The server has dropped its outboxes, and its last peer is then removed. The output thread passes
+/// that change on to the input thread, and exits at once.
 #[test]
 fn a_change_is_applied_even_if_the_output_thread_exits_in_the_same_turn() {
     for peer_is_up in [false, true] {
@@ -240,7 +241,8 @@ fn a_lost_peer_that_has_just_come_up_gets_the_linger_time_to_hear_this_server() 
     assert_eq!(end_of_inbox(&mut bench, 10_000), 13_000);
 }
 
-/// Nothing wakes the thread when the application takes the last envelope.
+/// The thread must poll a draining inbox, because nothing wakes it when the application takes the
+/// last envelope.
 #[test]
 fn a_draining_inbox_ends_soon_after_its_last_envelope() {
     let mut bench = Bench::new(&Bounds::default());

@@ -1,4 +1,4 @@
-//! The warning about a peer that is up, but takes no messages.
+//! Tests the warning about a peer that is up, but takes no messages.
 
 use super::*;
 use crate::link::OnOutage;
@@ -30,7 +30,7 @@ impl Bench {
         bench
     }
 
-    /// Sends more than the window takes.
+    /// Sends more than the send window holds.
     fn block_outbox(&mut self) {
         while self.server.mailbox.outbox.try_send(Envelope::to(PEER, vec![0; 1_000])).is_ok() {}
     }
@@ -210,8 +210,9 @@ fn a_suspension_of_this_process_does_not_count() {
     assert_eq!(bench.run(2).len(), 1);
 }
 
-/// A `Stalled` event cannot replace the warning. The event also occurs for a peer that is merely
-/// slow or away, and a `Service` reads every event.
+/// The server warns even if the application has read the `Stalled` event. That event also occurs
+/// for a peer that is merely slow or away. And a `Service` reads every event, so reading one does
+/// not show that anybody has noticed it.
 #[test]
 fn an_application_that_reads_its_events_is_warned_too() {
     let mut bench = Bench::new();

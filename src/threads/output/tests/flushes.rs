@@ -41,7 +41,7 @@ fn acknowledgement(peer: Pid, stream: StreamId, payloads: usize) -> PeerFeedback
     PeerFeedback { peer, status }
 }
 
-/// Sends more than a window takes.
+/// Blocks `outbox` by sending more than the send window holds.
 fn block(server: &mut ServerParts, outbox: &Sender<Envelope>, envelope: &Envelope) {
     for _ in 0..20 {
         outbox.send(Envelope { msg: vec![0; 1_000].into(), ..envelope.clone() }).unwrap();
@@ -266,8 +266,9 @@ fn messages_that_are_discarded_at_the_end_fail_an_open_flush() {
     });
 }
 
-/// Returns the result of the flush so far, and how many messages were discarded. That happens only
-/// if the senders win a real race, by refilling the outbox twice while it closes.
+/// Calls `finish` during a flush, while four threads flood the outbox. Returns the result of the
+/// flush so far, and how many messages were discarded. Messages are discarded only if the threads
+/// win a real race, and send more than twice the outbox's capacity while it closes.
 fn finish_during_a_flush_and_a_flood() -> (Option<Result<(), FlushError>>, u64) {
     let (mut server, _departures) = server(20_000);
     let outbox = server.mailbox.outbox.clone();

@@ -1,4 +1,5 @@
-//! The output thread gives up on a peer that the input thread considers available.
+//! Tests the diagnosis of a peer that the output thread gives up on, although the input thread
+//! considers the peer available.
 
 use super::*;
 use crate::endpoint::Endpoint;
@@ -34,7 +35,8 @@ impl Bench {
         self.server.output.turn(self.now)
     }
 
-    /// Lets the input thread read a heartbeat of the peer, which last heard us `silence` ago.
+    /// Lets the input thread read a heartbeat of the peer, which last heard this server `silence`
+    /// ago.
     fn hear_peer(&mut self, silence: Duration) {
         let mut header = header(1);
         header.acknowledgement.silence = SilenceMillis::new(silence);
@@ -50,7 +52,8 @@ impl Bench {
         }
     }
 
-    /// Returns the report's diagnosis for the peer, while the input thread has none.
+    /// Lets the output thread exit, and returns its report's diagnosis for the peer. Asserts first
+    /// that the input thread has no diagnosis.
     fn exit(self) -> Option<String> {
         assert_eq!(self.server.shared.counters.diagnose(PEER, self.now), None);
         let report = self.server.output.exit(self.now);
@@ -70,8 +73,9 @@ fn a_lost_peer_has_a_diagnosis_although_it_comes_up_as_the_thread_exits() {
     assert_eq!(bench.exit().as_deref(), Some(WITHOUT_CAUSE));
 }
 
-/// The output thread counts the peer timeout from the last frame that the peer has received, and
-/// the input thread from the last one that the peer has sent.
+/// The two threads start the peer timeout at different times. The output thread counts from the
+/// last frame that the peer has received, and the input thread counts from the last frame that the
+/// peer has sent.
 #[test]
 fn without_a_linger_time_a_silent_peer_has_a_diagnosis_before_it_is_down() {
     let mut bench = Bench::new(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! The warning about an application that reads its `Returned` events too slowly.
+//! Tests the warning about an application that reads its `Returned` events too slowly.
 
 use super::*;
 use crate::link::OnOutage;
@@ -14,7 +14,8 @@ struct Bench {
 }
 
 impl Bench {
-    /// Returns a server whose application has read an event, and is now at the limit of 8 MiB.
+    /// Returns a server whose application has read one `Returned` event. The unread ones are at
+    /// their limit of 8 MiB.
     fn new(on_outage: OnOutage) -> Self {
         let limits = LinkLimits { on_outage, window: 1 << 20, ..LinkLimits::TEST };
         let options = ServerOptions { limits, outbox_capacity: 200, ..options() };
@@ -30,7 +31,7 @@ impl Bench {
         bench
     }
 
-    /// Returns `false` if `send` would block.
+    /// Tries to send one message. Returns `false` if the outbox is full.
     fn send(&self) -> bool {
         self.server.mailbox.outbox.try_send(self.message.clone()).is_ok()
     }

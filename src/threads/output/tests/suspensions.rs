@@ -85,8 +85,9 @@ fn a_status_from_after_a_suspension_does_not_prolong_the_wait_for_a_stuck_reader
     assert_eq!(bench.run(at(60_000), at(70_000)), Some(at(60_000) + LINGER));
 }
 
-/// The thread may have no timer to wake it while it measures a peer's absence, for example during
-/// an attempt to connect. A suspension must not count towards that absence.
+/// A suspension must not count towards a peer's absence, and the thread notices a suspension only
+/// by waking up late. So it must plan a wake-up even if no timer is running, as can happen during
+/// an attempt to connect.
 #[test]
 fn a_thread_without_a_timer_still_wakes_up_to_notice_a_suspension() {
     let options = ServerOptions { peers: Vec::new(), ..options() };
