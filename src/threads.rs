@@ -8,7 +8,7 @@
 //! work that is due and never blocks. Because the threads wait only between turns, the simulation
 //! can run the same turns in virtual time, without real threads.
 //!
-//! The other modules hold what both threads need:
+//! The other modules support the two threads:
 //!
 //! | module | holds |
 //! |---|---|

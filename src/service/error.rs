@@ -21,15 +21,17 @@ pub struct ServiceError {
     /// text.
     pub cause: Option<BoxError>,
     /// The final report, with the unacknowledged messages, which you can still save. It is `None`
-    /// if the server has not started. It only counts the messages that were returned before the
-    /// closure of `run` ended, because those went to [`on_event`](crate::Service::on_event).
+    /// if the server has not started. Messages that were returned before the closure of `run` ended
+    /// are counted in the report, but not included, because they went to
+    /// [`on_event`](crate::Service::on_event).
     pub report: Option<Box<FinalReport>>,
-    /// The [ordinary](Envelope::is_ordinary) messages that a handler began after the service's
-    /// first failure, and failed on. They precede `unread`, and part of their work may be done.
+    /// The [ordinary](Envelope::is_ordinary) messages on which a handler has failed, if it got them
+    /// after the service's first failure. They arrived before the messages in `unread`, and the
+    /// handler may have done part of their work.
     ///
     /// The messages that were in a handler at the first failure are missing, including the one that
-    /// caused it. The service does not copy messages until then, so that a handler owns their
-    /// bytes.
+    /// caused it. The service copies no message before the first failure, so that a handler is the
+    /// only owner of a message's bytes.
     pub failed: Vec<Envelope>,
     /// The ordinary messages that have stayed in the inbox, in order. They
     /// are acknowledged, so nobody will send them again.
@@ -46,7 +48,8 @@ impl ServiceError {
 
 /// Something that stops a service.
 pub(super) struct ServiceFailure {
-    /// Says who has failed, and why. It has no control characters, although it may quote a client.
+    /// Says which task has failed, and why. The text may quote a client's message, so its control
+    /// characters are escaped.
     pub(super) text: String,
     pub(super) cause: Option<BoxError>,
 }

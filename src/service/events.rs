@@ -15,7 +15,7 @@ pub(super) struct EventReader<'scope, 'env> {
     task: Task,
     handler: Option<EventHandler<'env>>,
     losses: LogThrottle,
-    /// For the other events that concern single messages.
+    /// Limits the log lines for `Missed` events, and for `Returned` events that are not losses.
     undelivered: LogThrottle,
 }
 
@@ -30,8 +30,8 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
         Self { scope, task, handler, losses, undelivered }
     }
 
-    /// Reads the events until the closure of `run` has ended. The handler is then dropped, because
-    /// it may own the `Sender` of a channel that another thread reads to its end.
+    /// Reads the events until the closure of `run` has ended. Then drops the handler, which may own
+    /// the `Sender` of a channel. A thread that reads that channel could otherwise never end.
     pub(super) fn run(mut self) {
         let shared = self.scope.shared;
         let events = shared.server.events();
@@ -44,7 +44,8 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
                 recv(shared.closure_ended.channel()) -> _ => break,
             }
         }
-        // Threads that still send can cause events without end, so take only those that wait now.
+        // Take only the events that are already queued, because threads that are still sending can
+        // cause new events without end.
         for event in events.try_iter().take(events.len()) {
             self.handle(event);
         }
@@ -87,7 +88,8 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
 
     fn log(&self, event: &Event) {
         let line = match event {
-            // The sender has asked for this with `or_return`. A dead peer returns every heartbeat.
+            // Do not log a return that the sender has asked for with `or_return`. For example,
+            // every heartbeat that the application sends to a dead peer would cause a line.
             Event::Returned { envelope, .. } if envelope.delivery.never_waits() => None,
             Event::Returned { .. } | Event::Missed { .. } => self.undelivered.admit(event),
             _ => Some(event.to_string()),

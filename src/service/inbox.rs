@@ -11,8 +11,11 @@ use crate::{Asker, Envelope, Loss, Receiver, wait};
 pub(super) struct ServiceInbox {
     channel: Receiver<Envelope>,
     asker: Asker,
-    /// The messages that a [sweep](Self::sweep) has left for the handlers: at most one inbox full.
-    /// Whoever reads the channel holds this lock, so a sweep cannot reorder the messages.
+    /// The messages that a [sweep](Self::sweep) has taken from the channel, and kept for the
+    /// handlers. There are at most as many as the inbox holds.
+    ///
+    /// Every method that takes messages from the channel holds this lock, so a sweep cannot reorder
+    /// the messages.
     kept: Mutex<VecDeque<Envelope>>,
     declines_questions: AtomicBool,
     /// The one-way messages on which a handler has failed, after the service's first failure.
@@ -39,17 +42,18 @@ impl ServiceInbox {
         kept.pop_front().or_else(|| wait::recv(&self.channel).ok())
     }
 
-    /// Takes the next envelope if it waits in the channel. After an error, call
-    /// [`next`](Self::next).
+    /// Takes the next envelope from the channel, without waiting for one. After an error, call
+    /// [`next`](Self::next), which also returns the messages in `kept`.
     #[inline]
     pub(super) fn try_next(&self) -> Result<Envelope, TryRecvError> {
-        // A sweep reads the channel to its end, so nothing there can overtake a kept message.
+        // There is no need to look into `kept`. Only a sweep fills it, and a sweep leaves the
+        // channel empty for good, so no message in the channel can overtake a kept one.
         let _no_sweep = self.kept.lock();
         self.channel.try_recv()
     }
 
-    /// Returns how many envelopes wait. Like [`sweep`](Self::sweep), call this only after the
-    /// drain.
+    /// Returns how many envelopes are waiting for a handler. Call this only once the drain has
+    /// begun, because it needs the same lock as [`sweep`](Self::sweep).
     pub(super) fn len(&self) -> usize {
         self.kept.lock().len() + self.channel.len()
     }
@@ -65,8 +69,8 @@ impl ServiceInbox {
 
     /// Declines all waiting questions at once, and keeps the other messages for `next`.
     ///
-    /// Call this only after the drain. Until then, a handler can hold the lock for as long as the
-    /// inbox stays empty.
+    /// Call this only once the drain has begun. Before the drain, it could block for ever, because
+    /// `next` holds the lock while it waits for a message.
     pub(super) fn sweep(&self) {
         let mut kept = self.kept.lock();
         while let Ok(envelope) = wait::recv(&self.channel) {
@@ -78,20 +82,21 @@ impl ServiceInbox {
         }
     }
 
-    /// Works like [`sweep`](Self::sweep), but leaves no message for the handlers.
+    /// Empties the inbox for good. Declines the questions, as [`sweep`](Self::sweep) does, moves
+    /// the ordinary messages to `unread`, and drops the rest.
     pub(super) fn abandon(&self) {
         self.sweep();
         self.unread.lock().extend(self.kept.lock().drain(..).filter(Envelope::is_ordinary));
     }
 
-    /// Returns the loss of the messages that were abandoned, if any.
+    /// Returns a `Loss` that counts the messages in `unread`, or `None` if there are none.
     pub(super) fn loss(&self) -> Option<Loss> {
         let count = self.unread.lock().len() as u64;
         (count > 0).then_some(Loss::Unread { count })
     }
 
     pub(super) fn decline(&self, question: &Envelope) {
-        // If this fails, so does the call, which tells the caller.
+        // If the decline cannot be sent, the call fails, so the caller still gets an error.
         let _ = self.asker.decline(question);
     }
 }

@@ -39,7 +39,7 @@ impl Scope<'_, '_> {
         self.serve(|envelope| self.answer_with(&envelope, &mut handler));
     }
 
-    /// Works like [`serve_json`](Self::serve_json), but on this many threads, as
+    /// Works like [`serve_json`](Self::serve_json), but on `threads` threads, as
     /// [`serve_parallel`](Self::serve_parallel) does.
     #[track_caller]
     pub fn serve_json_parallel<Q: DeserializeOwned, A: Serialize>(

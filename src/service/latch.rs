@@ -7,8 +7,10 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounde
 use crate::sync::Mutex;
 use crate::wait;
 
-/// Opens once, for any number of threads. It is a channel that only ever disconnects, so that
-/// `select!` can wait for it.
+/// A latch starts closed and, once opened, stays open. Any number of threads can wait for it.
+///
+/// It is built from a channel, so that `select!` can wait for it too. The channel carries no
+/// messages, and opening the latch disconnects it.
 pub(super) struct Latch {
     sender: Mutex<Option<Sender<!>>>,
     receiver: Receiver<!>,

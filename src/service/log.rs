@@ -12,14 +12,15 @@ use crate::trace::{self, log, warn_loudly};
 const LINES_PER_PERIOD: u64 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// A throttled line is cut to this many bytes, because an error can quote a whole message. The line
-/// then fits into one write to a pipe.
+/// The length in bytes to which a `LogThrottle` shortens each line, so that the line fits into one
+/// write to a pipe. Lines can be long because an error can quote a whole message.
 const MAX_LINE: usize = 1_000;
 
 #[derive(Clone)]
 pub(super) struct ServiceLog {
     pid: Pid,
-    /// Lets all threads of the service use the subscriber of the thread that runs it.
+    /// Lets all threads of the service log to the `tracing` subscriber of the thread that called
+    /// `run`.
     log_context: trace::LogContext,
 }
 
@@ -28,7 +29,8 @@ impl ServiceLog {
         Self { pid, log_context: trace::LogContext::current() }
     }
 
-    /// Logs a warning, which completes a sentence that begins with "server 2".
+    /// Logs a warning. The line begins with the server's name, such as "server 2", so `warning`
+    /// must continue that sentence, as in "is still stopping".
     pub(super) fn warn(&self, warning: &str) {
         self.log_context.within(|| warn_loudly(&format!("server {} {warning}", self.pid)));
     }
@@ -41,8 +43,8 @@ impl ServiceLog {
         });
     }
 
-    /// Logs the line for an event. Its level is low, because the server itself tells a
-    /// subscriber of each change.
+    /// Logs the line for an event. The level is only `debug`, because the server itself already
+    /// logs each change to a `tracing` subscriber.
     pub(super) fn event(&self, line: &str) {
         self.log_context.within(|| {
             log!(
@@ -60,24 +62,25 @@ impl ServiceLog {
         if trace::has_subscriber() {
             return;
         }
-        // Without a subscriber, this writes to stderr, and never blocks.
+        // Without a subscriber, `warn_loudly` writes to stderr, and never blocks.
         warn_loudly(&format!("server {}: {line}", self.pid));
     }
 }
 
-/// Limits one kind of line that any message can cause, so that no peer can flood the log.
+/// Limits the rate of one kind of log line, such as "refuses a question". A single message can
+/// cause such a line, so a peer could otherwise flood the log.
 #[derive(Default)]
 pub(super) struct LogThrottle(Mutex<ThrottlePeriod>);
 
 #[derive(Default)]
 struct ThrottlePeriod {
     began: Option<Instant>,
-    /// How many lines were offered since then.
+    /// How many lines were passed to `admit` in this period, including those that were left out.
     lines: u64,
 }
 
 impl LogThrottle {
-    /// Returns the text to log, or `None` if there were too many such lines.
+    /// Returns the text to log, or `None` if this period's limit of lines is used up.
     pub(super) fn admit(&self, line: impl Display) -> Option<String> {
         self.admit_at(Instant::now(), line)
     }
@@ -93,7 +96,8 @@ impl LogThrottle {
         if period.lines > LINES_PER_PERIOD {
             return None;
         }
-        // The first cut only saves the time for escaping a huge text.
+        // Escaping can lengthen the line, so shorten it afterwards. Shortening it beforehand as
+        // well only saves the time for escaping a huge text.
         let line = shortened(escaped(shortened(line, MAX_LINE)), MAX_LINE);
         Some(if left_out > 0 {
             format!("{line} (after {left_out} such lines that were left out)")

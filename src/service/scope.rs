@@ -14,24 +14,25 @@ use crate::{
     ReconfigureError, SecretKey, Sender,
 };
 
-/// A running [`Service`](crate::Service), as the closure of [`run`](crate::Service::run) gets it.
+/// A running [`Service`](crate::Service), in the form of a handle that the closure of
+/// [`run`](crate::Service::run) gets.
 ///
 /// A scope is `Copy`, so a `move` closure can take it along to another thread. As with
 /// [`thread::scope`], its threads can borrow the variables from outside the closure of `run`.
 ///
-/// It has no channel of events, because each event goes to only one reader, and that is the
-/// service. Take them with [`on_event`](crate::Service::on_event).
+/// A scope has no channel of events, because each event goes to only one reader, and the service
+/// itself is that reader. Handle events with [`on_event`](crate::Service::on_event).
 #[derive(Clone, Copy)]
 pub struct Scope<'scope, 'env: 'scope> {
     /// The inbox, for a `select!` loop in place of [`serve`](Self::serve). Read it until it ends,
     /// which is how such a loop learns of the stop. The example `election` does that.
     ///
-    /// Such a loop also gets questions during the stop, and each one prolongs it. So
+    /// Such a loop also gets questions during the stop, and each one prolongs the stop. So
     /// [decline](Asker::decline) them yourself if they take long.
     ///
     /// **Do not take messages from it while `serve` runs,** or a stop can reorder them. For
-    /// batches, write the whole loop yourself. If `store` fails, only the messages after its batch
-    /// are [unread](crate::ServiceError::unread):
+    /// batches, write the whole loop yourself. If `store` fails in this example, only the messages
+    /// after the failed batch are [unread](crate::ServiceError::unread):
     ///
     /// ```
     /// use raft_cluster::{BoxError, Envelope, Scope};
@@ -96,8 +97,9 @@ impl<'scope> Scope<'scope, '_> {
     }
 
     /// Calls `handler` on this thread for each message in order. Returns when the service stops,
-    /// after the rest of the inbox. Skips the questions that are no longer
-    /// [awaited](Asker::is_awaited), and declines those that have not begun by the drain.
+    /// after handling the rest of the inbox. Skips the questions that are no longer
+    /// [awaited](Asker::is_awaited), and declines the questions that have not reached the handler
+    /// when the drain begins.
     ///
     /// - **An error for a question** [refuses](Asker::refuse) it, and the service goes on. The
     ///   caller gets the text of the error, so keep secrets out of it.
@@ -152,8 +154,9 @@ impl<'scope> Scope<'scope, '_> {
         self.shared.handle_serve_returned();
     }
 
-    /// Works like [`serve`](Self::serve), but on this many threads, of which the calling thread is
-    /// always one. Messages can therefore overtake each other. Returns once all threads are done.
+    /// Works like [`serve`](Self::serve), but on `threads` threads, which always include the
+    /// calling thread. Messages can therefore overtake each other. Returns once all threads are
+    /// done.
     #[track_caller]
     #[doc(alias = "workers", alias = "pool")]
     pub fn serve_parallel(
@@ -207,7 +210,7 @@ impl<'scope> Scope<'scope, '_> {
     ///
     /// For work that never ends by itself, use [`every`](Self::every). A thread that cannot be
     /// woken, as in `accept` or a read of stdin, needs [`thread::spawn`]. The service does not wait
-    /// for that one, so a message that it sends during the stop can be lost without an error.
+    /// for such a thread, so a message that it sends during the stop can be lost without an error.
     #[track_caller]
     pub fn spawn(self, work: impl FnOnce() -> Result<(), BoxError> + Send + 'scope) {
         let task = Task::of_caller(TaskKind::Thread);
@@ -222,11 +225,12 @@ impl<'scope> Scope<'scope, '_> {
     ///
     /// When the closure of [`run`](crate::Service::run) has returned, the pause ends, and `work` is
     /// called **one last time**. That call sees the effects of the last message, so a thread that
-    /// writes out a whole buffer each time loses nothing. It does not wait for the service's other
-    /// threads, though. To take work from them, or one item at a time, use a channel and
-    /// [`spawn`](Self::spawn).
+    /// writes out a whole buffer each time loses nothing. The last call does not wait for the
+    /// service's other threads, though. To take work from those threads, or to handle one item at a
+    /// time, use a channel and [`spawn`](Self::spawn).
     ///
-    /// The last call may follow one that has just begun, so the stop can take as long as two calls.
+    /// A regular call may have just begun when the closure returns. The last call still follows it,
+    /// so the stop can take as long as two calls.
     ///
     /// ```no_run
     /// use std::sync::atomic::{AtomicU64, Ordering};
@@ -275,7 +279,8 @@ impl<'scope> Scope<'scope, '_> {
     ///
     /// # Errors
     ///
-    /// If the change is not possible. Only log the error, or one bad file would stop the service.
+    /// If the change is not possible. Log the error instead of returning it, because one bad
+    /// configuration file would otherwise stop the service.
     pub fn reconfigure(self, config: &Config) -> Result<PeerChanges, ReconfigureError> {
         self.shared.server.reconfigure(config)
     }
@@ -293,7 +298,8 @@ impl<'scope> Scope<'scope, '_> {
         self.shared.server.reconfigure_with_key(config, secret_key)
     }
 
-    /// Gives a thread its task, which counts as running as soon as this call returns.
+    /// Runs `work` on `thread`. The `task` counts as running before this call returns, even if the
+    /// thread has not begun the work yet.
     pub(super) fn run_task(
         self,
         thread: IdleThread<'scope>,

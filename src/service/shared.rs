@@ -19,8 +19,8 @@ use crate::{Asker, BoxError, Envelope, Flusher, Mailbox, Monitor, Server};
 
 pub(super) struct SharedServiceState {
     pub(super) server: Server,
-    /// It is kept until the server has shut down, so that no failure looks like a finish to the
-    /// peers.
+    /// The service keeps the mailbox until the server has shut down. Dropping the last outbox would
+    /// tell the peers that this server has finished for good, even after a failure.
     pub(super) mailbox: Mailbox,
     pub(super) asker: Asker,
     pub(super) monitor: Monitor,
@@ -29,15 +29,17 @@ pub(super) struct SharedServiceState {
     pub(super) tasks: TaskTracker,
     /// Whether the application takes care of the ordinary messages that are returned.
     pub(super) allows_returned: bool,
-    /// It is requested when the stop begins, for whatever reason.
+    /// The application's `Stop`. The service also requests it when it fails, or when the closure of
+    /// `run` returns.
     pub(super) stop: Stop,
     /// Opens when the closure of `run` has returned or panicked.
     pub(super) closure_ended: Latch,
-    /// Opens when a `serve` on the thread of that closure has returned.
+    /// Opens when a `serve` has returned on the thread that runs the closure of `run`.
     pub(super) closure_has_served: Latch,
     closure_thread: ThreadId,
     pub(super) has_failed: AtomicBool,
-    /// Why the stop has given up. If that has only cut its goodbye short, it is no failure.
+    /// Why the stop has given up, if it has. Giving up does not by itself make `run` fail, because
+    /// it may only have cut the goodbyes short.
     pub(super) give_up_cause: Mutex<Option<GiveUpCause>>,
     pub(super) log: ServiceLog,
     pub(super) refusal_lines: LogThrottle,
@@ -78,14 +80,15 @@ impl SharedServiceState {
         }
     }
 
-    /// Calls the application's code. Its error or panic stops the service. Returns the payload of a
-    /// panic.
+    /// Calls `work`, which is the application's code, and fails the service if `work` returns an
+    /// error or panics. Returns the payload of the panic, if there was one.
     pub(super) fn call_application(
         &self,
         task: Task,
         work: impl FnOnce() -> Result<(), BoxError>,
     ) -> Option<Box<dyn Any + Send>> {
-        // The `Display` of the error is the application's code too.
+        // Format the error inside `catch_unwind`, because its `Display` is the application's code
+        // too, and can panic.
         let work = || work().unwrap_or_else(|error| self.fail(ServiceFailure::error(task, error)));
         let payload = panic::catch_unwind(AssertUnwindSafe(work)).err()?;
         self.fail(ServiceFailure::panic(task, &*payload));
@@ -108,7 +111,8 @@ impl SharedServiceState {
         }
     }
 
-    /// Records that a `serve` has returned on this thread.
+    /// Opens `closure_has_served` if the calling thread, whose `serve` has just returned, runs the
+    /// closure of `run`.
     pub(super) fn handle_serve_returned(&self) {
         if thread::current().id() == self.closure_thread {
             self.closure_has_served.open();
@@ -117,7 +121,9 @@ impl SharedServiceState {
 
     /// Joins the server, and returns the result of `run`.
     pub(super) fn shut_down(self) -> Result<(), ServiceError> {
-        // A plain `shutdown` excuses a returned message whose event was taken, even by our log.
+        // A plain `shutdown` does not count a returned message as lost if its event was read. But
+        // the service reads the events itself, if only to log them, so by default it needs the
+        // strict variant.
         let ending = if self.allows_returned {
             self.server.shutdown()
         } else {

@@ -6,21 +6,23 @@ use crossbeam_channel::{Sender, bounded};
 
 use crate::{BoxError, wait};
 
-/// A thread that has started, and waits for its work. Dropping this ends it.
+/// A thread that has started, and waits for its work. Dropping this handle without calling `run`
+/// ends the thread.
 ///
-/// A service starts its own threads before its server, because the server at once accepts messages,
-/// and a start that failed afterwards would lose them.
+/// A service starts its own threads before its server. The server accepts messages as soon as it
+/// runs, and they would be lost if a thread then failed to start.
 pub(super) struct IdleThread<'scope>(Sender<Box<dyn FnOnce() + Send + 'scope>>);
 
 impl<'scope> IdleThread<'scope> {
     pub(super) fn run(self, work: impl FnOnce() + Send + 'scope) {
-        // This cannot fail, because the thread waits for this one message.
+        // Sending cannot fail, because the thread is waiting for exactly this one message.
         let _ = self.0.try_send(Box::new(work));
     }
 }
 
-/// A [`thread::Scope`] without its second lifetime. That one covers the local variables of `run`,
-/// so it cannot appear in the signature of `run`.
+/// Starts threads in a [`thread::Scope`], and hides the scope's second lifetime, `'env`. That
+/// lifetime covers local variables of `Service::run`, so it cannot appear in the signature of
+/// `run`.
 pub(super) trait ThreadSpawner<'scope>: Sync {
     fn start_thread(&'scope self, name: &str) -> Result<IdleThread<'scope>, BoxError>;
 }

@@ -8,16 +8,17 @@ use crate::service::latch::Latch;
 
 /// Tells a [`Service`](crate::Service) when to stop.
 ///
-/// A service also requests its stop itself, when it fails or its closure returns. Clones are the
-/// same stop, so services that share one stop together. A request cannot be taken back, so a
-/// service that you start afterwards needs a new stop.
+/// A service also requests its stop itself, when it fails or its closure returns. All clones of a
+/// `Stop` share their state, so services that hold clones of it stop together. A request cannot be
+/// taken back, so a service that you start afterwards needs a new stop.
 #[derive(Clone, Default)]
 pub struct Stop {
     pub(super) requested: Arc<Latch>,
     /// Whether the `run` of a service with this stop has failed.
     pub(super) has_failed: Arc<AtomicBool>,
-    /// Set by the signal handler itself, which cannot open the latch. `None` if this stop leaves
-    /// signals and the process alone.
+    /// Whether a signal has arrived. The signal handler sets this flag, because it cannot safely
+    /// open the `requested` latch. `None` if this stop does not handle signals, in which case it
+    /// never exits the process either.
     signalled: Option<Arc<AtomicBool>>,
 }
 
@@ -28,7 +29,7 @@ impl Stop {
         Self::default()
     }
 
-    /// Returns a stop that also comes at SIGINT (Ctrl-C) or SIGTERM. Requires the feature
+    /// Returns a stop that is also requested by SIGINT (Ctrl-C) or SIGTERM. Requires the feature
     /// `signals`, which is on by default.
     ///
     /// **Call this once, in `main`, because it affects the whole process for good:**
@@ -68,7 +69,8 @@ impl Stop {
         let requester = stop.clone();
         crate::spawn::spawn("service-signals", move || {
             signals.forever().next();
-            // The signal handler wakes this thread before it sets the flag.
+            // Set the flag here too. The signal handler wakes this thread before it sets the flag,
+            // so the stop could otherwise begin while `is_signalled` is still `false`.
             signalled.store(true, Ordering::SeqCst);
             requester.request();
             thread::sleep(Duration::from_secs(1));
@@ -77,7 +79,7 @@ impl Stop {
         Ok(stop)
     }
 
-    /// Begins the stop, and returns at once. Any thread can call this, also a handler.
+    /// Begins the stop, and returns at once. You can call this from any thread, and from a handler.
     pub fn request(&self) {
         self.requested.open();
     }
@@ -85,8 +87,9 @@ impl Stop {
     /// Returns whether the stop has begun, for whatever reason. Use it to cut a long setup short,
     /// or to stop creating work.
     ///
-    /// Do not let it end a thread that empties a queue, because the rest of the inbox is handled
-    /// later. [`Scope::spawn`](crate::Scope::spawn) shows how such a thread ends.
+    /// Do not use it to end a thread that empties a queue. The rest of the inbox is handled after
+    /// the stop has begun, and can still add to the queue. [`Scope::spawn`](crate::Scope::spawn)
+    /// shows how such a thread ends.
     pub fn is_requested(&self) -> bool {
         self.is_signalled() || self.requested.is_open()
     }
@@ -101,7 +104,8 @@ impl Stop {
         self.signalled.as_ref().is_some_and(|flag| flag.load(Ordering::SeqCst))
     }
 
-    /// Returns whether the application has left the end of the process to this stop.
+    /// Returns whether a service with this stop may exit the process when its code is stuck. Only a
+    /// stop from `on_signals` allows that.
     pub(super) fn owns_process(&self) -> bool {
         self.signalled.is_some()
     }

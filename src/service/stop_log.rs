@@ -1,4 +1,4 @@
-//! Tells the operator that a stop has begun, and what a long one waits for.
+//! Tells the operator that a stop has begun, and what a long stop is waiting for.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::service::shared::SharedServiceState;
 use crate::service::watchdog::SLOW_PEER_TIMEOUT;
 use crate::threads::stop::drain::DrainWaits;
 
-/// A stop that is shorter than this logs only its beginning.
+/// How long after its beginning a stop first logs what it is waiting for.
 const FIRST_LINE_DELAY: Duration = Duration::from_secs(2);
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -18,8 +18,8 @@ pub(super) struct StopLog<'a> {
 }
 
 impl<'a> StopLog<'a> {
-    /// Logs the beginning. If the stop outlasts `usual_time`, the log warns once that it may be
-    /// killed.
+    /// Logs that the stop has begun. If the stop lasts longer than `usual_time`, `poll` warns once
+    /// that killing the process would lose data.
     pub(super) fn begin(shared: &'a SharedServiceState, usual_time: Option<Duration>) -> Self {
         shared.log.stopping(if shared.stop.is_signalled() {
             "stopping; press Ctrl-C to quit at once"
@@ -70,7 +70,8 @@ impl<'a> StopLog<'a> {
             counts.push(format!("{} in the outbox", mailbox.outbox.len()));
         }
         for peer in monitor.stats().peers {
-            // A batch counts whole until its last message has arrived.
+            // The count is an upper bound, because all messages of a batch are counted until the
+            // last of them has arrived.
             let count = peer.queued + peer.in_flight;
             if count > 0 {
                 counts.push(format!("up to {count} for peer {}", peer.pid));

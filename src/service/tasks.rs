@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use crate::sync::Mutex;
 
-/// A part of the application's code, and the call that has passed it to the service.
+/// A part of the application's code that the service runs, such as a handler or a thread. The log
+/// identifies a task by the file and line at which the application passed it to the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Task {
     kind: TaskKind,
     place: &'static Location<'static>,
 }
 
-/// The log names stuck tasks in this order. The closure is last, because it often only waits for
-/// another task.
+/// The role of a task. The log lists stuck tasks in the order of these variants. The closure is
+/// last, because it often only waits for another task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TaskKind {
     /// A loop of `serve`.
@@ -54,7 +55,7 @@ impl fmt::Display for Task {
     }
 }
 
-/// The tasks of a service, for whose changes the supervisor can wait.
+/// Records which tasks of a service are running, and lets the supervisor wait until that changes.
 #[derive(Default)]
 pub(super) struct TaskTracker {
     running: Mutex<RunningTasks>,
@@ -81,7 +82,8 @@ impl TaskTracker {
         self.running.lock()
     }
 
-    /// Names all running tasks, because any of them may hold a lock for which the others wait.
+    /// Returns the names of the running tasks as text, or `None` if no task is running. The text
+    /// lists all of them, because any one may hold a lock for which the others wait.
     pub(super) fn blockers(&self) -> Option<String> {
         let mut tasks = self.running().0.clone();
         tasks.sort();
@@ -90,7 +92,8 @@ impl TaskTracker {
         (!names.is_empty()).then(|| names.join(" and "))
     }
 
-    /// Waits for at most `timeout` until a condition is met, and returns whether it is.
+    /// Waits for at most `timeout` until the running tasks satisfy `is_met`. Returns whether they
+    /// do.
     pub(super) fn wait(&self, timeout: Duration, is_met: impl Fn(&RunningTasks) -> bool) -> bool {
         let waited = self.changed.wait_timeout_while(self.running(), timeout, |now| !is_met(now));
         let (running, _) = waited.unwrap_or_else(PoisonError::into_inner);

@@ -1,19 +1,20 @@
 //! Decides when a stop gives up. It has no clock and no I/O, so that the simulation can drive it.
 //!
 //! By default, a stop waits unless it has evidence that something is broken. The library cannot see
-//! the progress of the application's code, nor tell a slow peer from a stuck one. So a running peer
-//! that takes nothing is no such evidence, and neither is a call that times out.
+//! the progress of the application's code, nor tell a slow peer from a stuck one. So the stop keeps
+//! waiting even if a running peer takes no messages, or if a call times out.
 //!
 //! | the stop waits for | it gives up after this long without progress |
 //! |---|---|
 //! | the application's code, its calls, and a peer that is running | never |
 //! | a peer that is stopping too, since two stops can block each other | [`SLOW_PEER_TIMEOUT`] |
-//! | a peer that is away, or the goodbyes and optional messages | [`NO_PROGRESS_TIMEOUT`] |
+//! | a peer that is away, or has been back for less than `PEER_RESTART_TIME` | [`NO_PROGRESS_TIMEOUT`] |
+//! | only the goodbyes and messages with `or_return`, once the application has ended | [`NO_PROGRESS_TIMEOUT`] |
 //! | after a failure, the application's code | [`NO_PROGRESS_TIMEOUT`] |
 //! | after a failure, any peer that is up | [`SLOW_PEER_TIMEOUT`] |
 //!
-//! If the stop waits for several peers, the longest of their times applies. *Progress* is a handled
-//! message, or a delivery that ends a [`BlockingPeer`].
+//! If the stop waits for several peers, the longest of their times applies. *Progress* means that
+//! the application handles a message, or that a [`BlockingPeer`] takes one.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,35 +22,47 @@ use std::time::Duration;
 use crate::id::Pid;
 use crate::threads::stop::drain::{BlockingPeer, PEER_RESTART_TIME};
 
-/// A stop that waits for nothing but a dead peer thus ends before Docker's default of 10 s.
+/// How long a stop may go without progress while it waits for something that is probably broken,
+/// such as a peer that is away. The module's header lists the cases.
+///
+/// By default, Docker kills a container 10 s after asking it to stop. This timeout is shorter, so
+/// that a stop that waits only for a dead peer ends in time.
 pub(crate) const NO_PROGRESS_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A healthy peer can take nothing for long, for example while it saves its state in its own stop.
+/// How long a stop may go without progress while it waits for a peer that is stopping too. After a
+/// failure of the service, the limit also applies to a running peer.
+///
+/// The timeout is long because a healthy peer may take no messages for a while, for example while
+/// it saves its state in its own stop.
 pub(super) const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a save may go on after the stop has given up, unless a signal shows that somebody else
-/// will end a process that hangs.
+/// How long the application may keep saving its state after a stop without a fixed timeout has
+/// given up. The limit does not apply after a signal, because the sender of the signal can kill a
+/// process that hangs.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the server goes on after the stop has given up, so that it can still send the declines
-/// of the questions that nobody has read.
+/// How long the server keeps running after the stop has given up. The service declines the unread
+/// questions when it gives up, and the server needs this time to send the declines.
 pub(crate) const LAST_DECLINES_TIME: Duration = Duration::from_millis(500);
 
-/// How long tasks get to end once every `send` and `ask` fails, or once the state is saved. The
-/// server needs as long for its last frames.
+/// The last period in which tasks can end before they are reported as stuck. It begins when the
+/// drain times out, which makes every `send` and `ask` fail. If the application is still busy then,
+/// for example with its save, the period begins afterwards. The server needs the same time to send
+/// its last frames.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The state of the application's code.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ApplicationState {
-    /// The messages in the inbox, plus those on which a handler has failed. Once the stop has given
-    /// up, the inbox is empty.
+    /// The number of messages in the inbox, plus those in `ServiceInbox::failed`. A stop that gives
+    /// up empties the inbox, so only the failed messages count from then on.
     pub(crate) unhandled: usize,
     /// Whether `serve` runs, or the inbox holds messages.
     pub(crate) is_handling: bool,
-    /// Whether the closure of `run` still runs after its `serve`.
+    /// Whether the closure of `run` is still running although its `serve` has returned. The closure
+    /// is then assumed to be saving the application's state.
     pub(crate) is_saving: bool,
-    /// Whether only the server's shutdown is left.
+    /// Whether all tasks have ended, so that only the server's shutdown is left.
     pub(crate) has_ended: bool,
     pub(crate) has_failed: bool,
     pub(crate) is_signalled: bool,
@@ -58,24 +71,26 @@ pub(crate) struct ApplicationState {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum WatchdogAlarm {
     /// This peer is running, and has taken no message for the [`SLOW_PEER_TIMEOUT`]. The stop keeps
-    /// waiting for it. This comes at most once.
+    /// waiting for it. The watchdog raises this alarm at most once.
     SlowPeer(Pid),
-    /// The stop gives up. This comes at most once.
+    /// The stop gives up. The watchdog raises this alarm at most once.
     GiveUp(GiveUpCause),
-    /// The time that the application's code gets after that has just run out.
+    /// The stop has given up earlier, and the application's code has now used up its time to
+    /// return.
     Stuck,
 }
 
-/// Why a stop gives up. Its text says what the watchdog has measured.
+/// Why a stop gives up. The `Display` text says what the watchdog has measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GiveUpCause {
     FixedTimeout,
     StoppingPeer(Pid),
     AwayPeer(Pid),
     /// The application has ended, and the server only waits to say goodbye, or to deliver messages
-    /// that may be lost.
+    /// that were sent with `or_return`.
     Goodbyes,
-    /// The application's code has run on for this long without handling a message.
+    /// The service has failed, and its code has kept running for this long without handling a
+    /// message.
     CodeAfterFailure(Duration),
     PeerAfterFailure(Pid),
 }
@@ -110,26 +125,29 @@ impl fmt::Display for GiveUpCause {
 #[derive(Debug, Default)]
 pub(crate) struct Watchdog {
     fixed_timeout: Option<Duration>,
-    /// The time since the drain began, which is the clock for the other fields.
+    /// The time since the drain began. The fields that end in `_at` are times on this clock.
     now: Duration,
     /// The lowest number of unhandled messages so far.
     unhandled: usize,
     progressed_at: Duration,
-    /// The time since then, without the waits for a peer that is up.
+    /// The time without progress that counts towards `NO_PROGRESS_TIMEOUT`. It stands still while a
+    /// peer that is up blocks the stop, and only `record_progress` resets it.
     stalled_for: Duration,
     has_reported_slow_peer: bool,
     gave_up_at: Option<Duration>,
-    /// The last time since then at which the application had a reason to go on.
+    /// The last time at which `poll_stuck` granted the application more time, for its save or for a
+    /// handler that has kept failing.
     busy_at: Duration,
 }
 
 impl Watchdog {
-    /// Begins to watch a drain, which may have a fixed timeout from now on.
+    /// Creates the watchdog for a drain that begins now. `fixed_timeout` counts from this moment.
     pub(crate) fn new(fixed_timeout: Option<Duration>) -> Self {
         Self { fixed_timeout, unhandled: usize::MAX, ..Self::default() }
     }
 
-    /// Lets `step` pass, at the end of which the stop is in this state.
+    /// Advances the watchdog's clock by `step`, and returns the alarm that is due, if any.
+    /// `application` and `blocking_peers` describe the stop at the end of the step.
     pub(crate) fn poll(
         &mut self,
         step: Duration,
@@ -151,7 +169,8 @@ impl Watchdog {
         self.poll_slow_peer(application, blocking_peers).map(WatchdogAlarm::SlowPeer)
     }
 
-    /// Returns what is broken, once the stop has waited long enough for it.
+    /// Applies the table in the module's header. Returns the cause for giving up, or `None` if the
+    /// stop should keep waiting.
     fn poll_broken(
         &mut self,
         step: Duration,
@@ -177,17 +196,19 @@ impl Watchdog {
             }
             None if application.has_ended => after_8_s(GiveUpCause::Goodbyes),
 
-            // The service has failed.
+            // The remaining arms apply only to a service that has failed.
             None => after_8_s(GiveUpCause::CodeAfterFailure(NO_PROGRESS_TIMEOUT)),
             Some(blocking_peer) if blocking_peer.lasted >= SLOW_PEER_TIMEOUT => {
                 after_60_s(GiveUpCause::PeerAfterFailure(blocking_peer.pid))
             }
-            // The peer takes messages, but a thread sends them without end.
+            // The peer has blocked the stop only briefly, so it is not the cause. Instead, a thread
+            // of the application keeps sending without end.
             Some(_) => after_60_s(GiveUpCause::CodeAfterFailure(SLOW_PEER_TIMEOUT)),
         }
     }
 
-    /// Advances the two times without progress, or restarts them.
+    /// Updates `progressed_at` and `stalled_for` for one step. `deciding` is the result of
+    /// `deciding_peer`.
     fn measure(
         &mut self,
         step: Duration,
@@ -210,14 +231,17 @@ impl Watchdog {
     }
 
     fn measure_peer(&mut self, application: ApplicationState, blocking_peer: &BlockingPeer) {
-        // A holdup begins anew after each delivery. But nobody else may end a service that has
-        // failed, so a thread that sends without end must not keep it alive.
+        // `lasted` restarts after each delivery to the peer, so a later `began_at` shows progress.
+        // After a failure, deliveries count only while the service handles its inbox, or once all
+        // its tasks have ended. Otherwise a thread that sends without end could keep the failed
+        // service alive for ever, because there may be no one to kill it.
         let began_at = self.now.saturating_sub(blocking_peer.lasted);
         let counts = !application.has_failed || application.is_handling || application.has_ended;
         if counts && began_at > self.progressed_at {
             self.record_progress(began_at);
         }
-        // The minute begins only when this peer stops, or the service fails.
+        // A healthy service waits for a running peer without a limit. `SLOW_PEER_TIMEOUT` therefore
+        // starts to count only when the peer begins to stop, or the service fails.
         if blocking_peer.is_running() && !application.has_failed {
             self.progressed_at = self.now;
         }
@@ -228,7 +252,9 @@ impl Watchdog {
         self.stalled_for = Duration::ZERO;
     }
 
-    /// Returns the first running peer that holds up a stop without a limit for long.
+    /// Returns a running peer that has blocked the stop for `SLOW_PEER_TIMEOUT`, so that the log
+    /// can warn of it. Returns a peer at most once, and only if the stop would wait for that peer
+    /// without a limit.
     fn poll_slow_peer(
         &mut self,
         application: ApplicationState,
@@ -251,8 +277,9 @@ impl Watchdog {
         gave_up_at: Duration,
     ) -> bool {
         let may_save = application.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
-        // A handler that has kept failing is likely to return, as from a timeout of its
-        // database. An exit would lose the messages that the error of `run` can hand over.
+        // A handler that has kept failing is likely to return soon, for example when its request to
+        // a database times out. Wait for it, because exiting the process would lose the messages
+        // that the error of `run` can hand to the application.
         let may_fail = application.unhandled > 0 && self.now < gave_up_at + NO_PROGRESS_TIMEOUT;
         let is_busy = application.is_saving && may_save || application.is_handling && may_fail;
         if is_busy && self.fixed_timeout.is_none() {
@@ -263,12 +290,14 @@ impl Watchdog {
     }
 }
 
-/// Returns the holdup by which the stop measures its progress. A peer that is away decides only if
-/// no other holds up the stop.
+/// Returns the blocking peer by which the stop measures its progress. Chooses a peer that is away
+/// only if none of the blocking peers is up.
 ///
-/// Among the peers that are up, the longest holdup decides, because a thread that keeps sending to
-/// a healthy peer must not hide a stuck one. But the last messages are finite, and so worth waiting
-/// for while any peer takes them.
+/// While the application runs, chooses the peer that is up and has blocked the longest. Otherwise a
+/// thread that keeps sending to a healthy peer could hide a stuck peer.
+///
+/// Once the application has ended, chooses the peer that is up and has blocked the shortest. Only a
+/// finite number of messages is left then, so the stop can wait as long as any peer takes them.
 fn deciding_peer(
     application: ApplicationState,
     blocking_peers: &[BlockingPeer],

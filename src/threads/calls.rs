@@ -7,8 +7,8 @@
 //! Calls have no threads of their own. Whichever thread observes an event locks the [`CallTable`],
 //! and advances the calls that the event affects.
 //!
-//! Most modules here serve the asking side. [`asker_tracker`] lets the answering
-//! side find out whether a call still waits, and both sides use [`deadline`] and [`refusal`].
+//! Most modules here serve the asking side. [`asker_tracker`] lets the answering side find out
+//! whether a call still waits, and both sides use [`deadline`] and [`refusal`].
 
 pub(crate) mod asker_tracker;
 mod backlog;
@@ -91,9 +91,9 @@ impl SharedCallTable {
     /// at once, also without a result.
     pub(crate) fn abandon(&self, set: CallSetId) {
         // Lock the mutex directly, because `Self::lock` schedules calls when its guard is dropped.
-        // For a detached set, this method runs while the result of the set's last call is being
-        // delivered. Scheduling at that point could end the last calls of further sets, and so
-        // enter this method recursively.
+        // After `Results::detach`, this method runs while the result of the set's last call is
+        // being delivered. Scheduling at that point could end the last calls of further sets, and
+        // so enter this method recursively.
         let mut next = self.table.lock().close_set(set);
         while let Some(newest) = next {
             let closures;

@@ -2,7 +2,8 @@
 //!
 //! [`clock`] gives the time since the server started, and [`suspension`] detects that the process
 //! did not run for a while. [`busy_poll`] decides whether the idle output thread polls or sleeps.
-//! [`back_off`] reduces contention between the two threads at the ends of a channel.
+//! [`back_off`] reduces contention on the inbox and the outboxes, which the two threads share with
+//! the application.
 
 pub(crate) mod back_off;
 pub(crate) mod busy_poll;

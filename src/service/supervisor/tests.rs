@@ -1,4 +1,5 @@
-//! The supervisor beside real servers. Each test tells it the time, so no test waits for a minute.
+//! Tests the supervisor with real servers. Each test passes the time in as an argument, so no test
+//! has to wait for a real timeout.
 
 use harness::{BOUND, wait_until};
 
@@ -40,7 +41,8 @@ impl Stage {
         WatchdogDriver { shared, log, stopwatch: Instant::now(), watchdog: Watchdog::new(None) }
     }
 
-    /// Fails the service. Its closure has served, and saves until the guard is dropped.
+    /// Marks the service as failed, and its `serve` as returned. The closure of `run` then counts
+    /// as saving its state until the returned guard is dropped.
     fn fail_and_save(&self) -> impl Sized {
         self.shared.has_failed.store(true, Ordering::SeqCst);
         self.shared.handle_serve_returned();
@@ -48,7 +50,7 @@ impl Stage {
     }
 }
 
-/// Returns the first alarm within this time, and when it comes.
+/// Polls the driver for at most `limit`, and returns the first alarm with the elapsed time.
 fn next_alarm(driver: &mut WatchdogDriver, limit: Duration) -> Option<(Duration, WatchdogAlarm)> {
     let began = driver.stopwatch;
     let mut times = (1..).map(|steps| STEP * steps).take_while(|time| *time <= limit);

@@ -30,7 +30,8 @@ fn gives_up(after: f64, cause: GiveUpCause) -> Option<(Duration, WatchdogAlarm)>
     Some((seconds(after), WatchdogAlarm::GiveUp(cause)))
 }
 
-/// Returns the first alarm within an hour, and when it comes. `state` gets the time.
+/// Polls the watchdog for up to an hour, and returns the first alarm with its time. At each step,
+/// `state` maps the elapsed time to the state of the stop.
 fn run(
     watchdog: &mut Watchdog,
     state: impl Fn(Duration) -> (ApplicationState, Vec<BlockingPeer>),
@@ -66,7 +67,7 @@ fn blocking_peer(pid: Pid, activity: PeerActivity, lasted: Duration) -> Blocking
     BlockingPeer { pid, lasted, activity }
 }
 
-/// Peer 3 is running, and takes a message in each `interval`.
+/// Returns the blocking peers at `time`, if peer 3 is running and takes one message per `interval`.
 fn slow_reader(interval: Duration, time: Duration) -> Vec<BlockingPeer> {
     let lasted = Duration::from_nanos_u128(time.as_nanos() % interval.as_nanos());
     vec![blocking_peer(THREE, Running, lasted)]
@@ -85,8 +86,9 @@ fn a_running_peer_that_takes_nothing_is_reported_once_and_awaited_without_a_limi
     assert_eq!(run(watchdog, |time| (WORKING, slow_reader(HOUR, time))), None);
 }
 
-/// Lets peer 3 be reported as slow, and returns the next alarm with the time from that report.
-/// `state` gets the time from the beginning of the stop.
+/// Runs a watchdog until it reports peer 3 as slow, and then continues with `state`. Returns the
+/// next alarm, with the time since the report. The argument of `state` is the time since the stop
+/// began.
 fn run_after_report(
     state: impl Fn(Duration) -> (ApplicationState, Vec<BlockingPeer>),
 ) -> Option<(Duration, WatchdogAlarm)> {

@@ -84,7 +84,7 @@ struct SkippedProcess {
     peer: Pid,
     process: Incarnation,
     /// The error to return if no other candidate is left, or `None` if the process has declined the
-    /// question. The call never asks a process again that has declined, but may wait for that
+    /// question. Once a process has declined, the call never asks it again, but may wait for that
     /// peer's next process.
     error: Option<NoAnswer>,
     /// The [`Callee::session`] in which the process was skipped. A failure of the link may have

@@ -34,17 +34,19 @@ pub(super) struct Callee {
     /// Identifies the latest period in which the peer has been up. The value changes each time that
     /// the peer comes up, even if its process is still the same.
     pub(super) session: u64,
-    /// The peer's process that is known to hear this server. Any other process may stop without
-    /// sending this server a last acknowledgement, so questions to it could not be repeated.
+    /// The peer's process that is known to hear this server. Only this process gets questions. Any
+    /// other could stop without sending this server a last acknowledgement. This server would then
+    /// not know which questions were unread, and could not repeat them.
     pub(super) confirmed: Option<Incarnation>,
     /// The peer's last process that has stopped taking questions because it drains or shuts down.
     /// The process may still be up, to send its last answers.
     pub(super) stopped: Option<Incarnation>,
-    /// The last process that has closed its inbox without stopping.
+    /// The peer's last process that has closed its inbox without shutting down, for example because
+    /// it finishes.
     pub(super) closed: Option<Incarnation>,
-    /// The process that has closed its inbox or left for good, and the newest serial number at that
-    /// time. No successor of that process is expected, so the calls up to that serial number do not
-    /// wait for this peer. The field is cleared when the peer comes up again.
+    /// The process that has closed its inbox or left for good, and the newest `CallId::serial` at
+    /// that time. No successor of that process is expected, so the calls up to that serial number
+    /// do not wait for this peer. The field is cleared when the peer comes up again.
     pub(super) final_process: Option<(Incarnation, u64)>,
     /// How long the peer has been absent during a drain without a fixed deadline. The peer counts
     /// as absent while it is not ready for questions, or is listed in `CallTable::unresponsive`.
@@ -84,7 +86,8 @@ impl Callee {
         is_closed.then_some(NoAnswer::Returned { pid, reason, may_have_run: false })
     }
 
-    /// Returns why the peer takes no questions, although it may still take other messages.
+    /// Returns the condition to name in the error of a call, if the peer has finished, drains or
+    /// shuts down. Otherwise returns `None`.
     pub(super) fn condition(&self) -> Option<PeerCondition> {
         match self.status {
             CalleeStatus::Finished => Some(PeerCondition::CannotAnswer),

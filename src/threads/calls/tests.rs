@@ -1,4 +1,5 @@
-//! The table of calls by itself. Each test plays the input and output threads.
+//! Tests the table of calls without a server. Each test does the work of the input and output
+//! threads itself.
 
 use std::assert_matches;
 
@@ -20,13 +21,14 @@ const SECOND: Incarnation = Incarnation::of(process(2));
 const TIMEOUT: Duration = Duration::from_secs(1);
 const GONE_UNRUN: NoAnswer = NoAnswer::PeerGone { pid: PEER, diagnosis: None, may_have_run: false };
 
-/// A table whose peers share one outbox for two questions. The first process of `PEER` is up.
+/// A table of calls whose peers share one outbox, which the table treats as full at two questions.
+/// The first process of `PEER` is up.
 struct Bench {
     call_table: Arc<SharedCallTable>,
     clock: VirtualClock,
     outbox: Receiver<Envelope>,
     requests: Receiver<OutputRequest>,
-    /// For new calls.
+    /// The `OnAbsence` with which `start` and `ask` begin their calls.
     on_absence: OnAbsence,
 }
 
@@ -100,7 +102,7 @@ fn error(result: &Receiver<CallResult>) -> NoAnswer {
     result.try_recv().expect("the call has ended").unwrap_err()
 }
 
-/// After a partition, the same process would otherwise get both copies.
+/// If both copies left the outbox, the same process could get the question twice after a partition.
 #[test]
 fn only_the_last_copy_of_a_repeated_question_leaves_the_outbox() {
     let bench = Bench::new();
@@ -137,7 +139,7 @@ fn a_call_that_outlasts_all_numbers_keeps_its_own() {
     let bench = Bench::new();
     let old_call = bench.ask(&[PEER]);
     let old_question = bench.send_one();
-    // This is where 2^31 further calls leave the counter.
+    // Set the counter to the value that it would have after wrapping around in 2^31 further calls.
     bench.table().next_number = QuestionId::of(&old_question).number;
     let new_call = bench.ask(&[PEER]);
 
@@ -146,7 +148,8 @@ fn a_call_that_outlasts_all_numbers_keeps_its_own() {
     assert!(new_call.is_empty());
 }
 
-/// The peer may have read it just before it removed this server.
+/// `InboxClosed` can mean that the peer has removed this server, and the peer may have read the
+/// question just before.
 #[test]
 fn a_question_that_returns_from_a_closed_inbox_may_have_run() {
     let bench = Bench::new();
@@ -156,7 +159,8 @@ fn a_question_that_returns_from_a_closed_inbox_may_have_run() {
     assert!(error(&result).may_have_run());
 }
 
-/// The output thread reports the stop, and can lag behind the input thread.
+/// The output thread reports that a process has stopped, and the input thread that its successor is
+/// up. The output thread can lag behind, so the two reports can come in the wrong order.
 #[test]
 fn a_late_report_of_a_stop_leaves_the_questions_to_the_successor_open() {
     let bench = Bench::new();
@@ -217,8 +221,8 @@ fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() 
     }
 }
 
-/// Lets the peer stay for [`PEER_RESTART_TIME`] of a stop, and then go away. Returns whether a call
-/// waits for it.
+/// Advances this server's stop by [`PEER_RESTART_TIME`] while `PEER` is up, and then reports the
+/// peer as gone. Returns whether a new call waits for the peer to restart.
 fn stop_waits_for_restart(bench: &Bench) -> bool {
     bench.table().advance_absences(PEER_RESTART_TIME);
     bench.table().handle_peer_gone(PEER);
@@ -337,7 +341,7 @@ fn only_a_call_that_times_out_first_wakes_the_output_thread() {
     assert!(second.is_empty());
 }
 
-/// Starts this many calls in a new set, and lets the questions leave that may.
+/// Starts `count` calls in a new set. Returns the set, and the questions that have left the outbox.
 fn start_many(bench: &Bench, count: usize, peers: &[Pid]) -> (CallSetId, Vec<Envelope>) {
     let set = bench.table().open_set();
     for number in 0..count {
@@ -376,7 +380,8 @@ fn blocked_and_new_calls_leave_a_replica_whose_inbox_is_closed() {
     assert_eq!(error(&result), NoAnswer::Returned { pid: PEER, reason, may_have_run: false });
 }
 
-/// The peer needs space for their answers too.
+/// Abandoned questions still count towards the limit, because the peer needs space for their
+/// answers too.
 #[test]
 fn abandoned_questions_stay_in_flight_until_they_are_answered_but_are_never_repeated() {
     let bench = Bench::new();
@@ -401,7 +406,7 @@ fn many_calls_fail_and_time_out_in_several_steps() {
     bench.requests.try_iter().count();
     bench.table().remove(OTHER);
     assert_matches!(bench.requests.try_recv(), Ok(OutputRequest::TimeOutCalls));
-    // Whoever locks the table does one more step.
+    // Each `count()` locks the table, and unlocking it fails another `BUDGET` calls.
     assert_eq!([count(), count(), count()], [BUDGET * 2, BUDGET, 0]);
 
     start_many(&bench, BUDGET + 1, &[PEER]);
@@ -444,7 +449,8 @@ fn a_new_call_does_not_overtake_one_that_has_yet_to_be_scheduled() {
     bench.table().handle_peer_gone(PEER);
     let (set, _) = start_many(&bench, BUDGET * 5, &[OTHER]);
     bench.start(Some(set), &[PEER], "older".into());
-    // Failing these calls uses up the budget of the next few holders of the lock.
+    // Removing `OTHER` fails its calls. That uses up the work budget for the next few times that
+    // the table is locked, so "older" is not scheduled yet.
     bench.table().remove(OTHER);
     bench.bring_up(PEER, FIRST);
     bench.start(Some(set), &[PEER], "newer".into());
@@ -525,7 +531,8 @@ fn a_call_that_fails_fast_waits_for_a_new_peer_until_it_is_absent() {
     assert_eq!(bench.send_one().to, OTHER.into());
 }
 
-/// The application may call as soon as it sees `Event::Up`.
+/// The application may start a call as soon as it sees `Event::Up`, which can come before the peer
+/// has confirmed that it hears this server.
 #[test]
 fn a_call_that_fails_fast_waits_until_a_restarted_peer_confirms_that_it_hears_this_server() {
     let bench = Bench { on_absence: OnAbsence::Fail, ..Bench::new() };

@@ -58,9 +58,9 @@ impl InputCommandSender {
         {
             return;
         }
-        // Sending fails only if the input thread has failed. A `Change` is then dropped, which
-        // disconnects its `done` channel and so tells the caller of `reconfigure` that the server
-        // has ended.
+        // Sending fails only if the input thread has failed. A `ConfigChange` is then dropped,
+        // which disconnects its `done` channel and so tells the caller of `reconfigure` that the
+        // server has ended.
         let _ = self.channel.send(input_commands);
         self.waker.wake();
     }

@@ -11,14 +11,16 @@ use crate::threads::stop::ending::Ending;
 
 /// A request from the application to the output thread.
 ///
-/// Only a few requests can be queued. A thread that flushes blocks until it gets the result, or for
-/// at least a second, and at most one request of each other kind is queued at a time.
+/// Requests cannot pile up quickly. A thread that has requested a flush blocks until it gets the
+/// result, and gives up after a second at the earliest. Of each other kind, at most one request is
+/// queued at a time.
 #[derive(Debug)]
 pub(crate) enum OutputRequest {
     Flush(FlushRequest),
     /// Begins a drain. The input thread drops `done` once nothing more can enter the inbox.
     Drain {
-        /// `None` leaves the deadline to [`LimitDrain`](Self::LimitDrain).
+        /// The timeout of the drain. With `None`, the drain gets a deadline only from
+        /// [`LimitDrain`](Self::LimitDrain).
         timeout: Option<Duration>,
         placeholder: Sender<Envelope>,
         done: Sender<()>,

@@ -1,5 +1,5 @@
-//! The counters behind [`Stats`], and the observations ("clues") behind a [`Diagnosis`]. The input
-//! thread and the output thread both write them.
+//! The counters behind [`Stats`], and the observations behind a [`Diagnosis`]. The input thread and
+//! the output thread both write them.
 
 use std::sync::{Arc, PoisonError, RwLock};
 

@@ -14,10 +14,10 @@ use crate::threads::timing::clock::FOREVER;
 use crate::time::Time;
 
 /// How long outboxes and calls wait for a peer each time that the peer goes away, during a drain
-/// without a fixed deadline. The time is enough for a quick restart of the peer.
+/// without a fixed deadline. That is enough for a quick restart of the peer.
 ///
-/// The wait is short because, when a whole cluster stops at once, it delays the moment at which
-/// each service saves its state. A process manager could kill the service before that moment.
+/// The wait must be short. When a whole cluster stops at once, each service waits this long before
+/// it saves its state, and a process manager could kill it meanwhile.
 pub(crate) const PEER_RESTART_TIME: Duration = Duration::from_secs(2);
 
 /// The deadlines of a drain that has begun. They limit every later wait of the server.
@@ -31,7 +31,8 @@ pub(crate) struct DrainDeadlines {
     pub(crate) is_fixed: bool,
     /// When to stop waiting for a peer that was already away when the drain began. In a fixed
     /// drain, outboxes and calls wait for no absent peer beyond this time, because the application
-    /// needs the rest of the timeout to handle its inbox.
+    /// needs the rest of the timeout to handle its inbox. Under `OnOutage::Wait`, outboxes ignore
+    /// this time.
     pub(crate) lingers_until: Time,
     /// An unused outbox, which keeps the server from finishing. The application may drop its
     /// mailbox when the inbox ends. If that dropped the last outbox, the server would tell its
@@ -51,8 +52,9 @@ pub(crate) struct DrainWaits {
 /// for the peer, and no message has entered the peer's inbox since.
 ///
 /// The peer still counts as delaying the server after the flush or the outbox has given up, because
-/// the application may be about to try again. An acknowledged fragment of a message is no progress
-/// either, because each process of a peer in a crash loop would acknowledge that fragment anew.
+/// the application may be about to try again. Only a whole message ends the delay. An acknowledged
+/// fragment does not, because each process of a peer in a crash loop would acknowledge that
+/// fragment anew.
 #[derive(Debug)]
 pub(crate) struct BlockingPeer {
     pub(crate) pid: Pid,
@@ -66,8 +68,8 @@ pub(crate) enum PeerActivity {
     Running,
     /// The peer drains or shuts down, so only its next process can take a message.
     Stopping,
-    /// The peer is away. A peer that has been present or stopping for less than `PEER_RESTART_TIME`
-    /// also counts as away, because it may be in a crash loop.
+    /// The peer is away. A peer also counts as away if it came back, or began to exit, less than
+    /// `PEER_RESTART_TIME` ago, because it may be in a crash loop.
     Away,
 }
 

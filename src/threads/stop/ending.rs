@@ -7,7 +7,7 @@
 //! In the input thread, `InboxEndTimer` decides when the inbox ends if the application has only
 //! dropped its outboxes. In the output thread, [`EndingTimer`] decides how long the server waits
 //! for each peer. Both give up on a peer that has been [unavailable](AbsenceTimer) for
-//! `Builder::linger`. A [`DrainDeadlines`] adds a deadline, which bounds every wait.
+//! `Builder::linger`. In a drain, the [`DrainDeadlines`] also bound every wait.
 
 use std::time::Duration;
 
@@ -50,7 +50,8 @@ impl Ending {
         self != Self::Leave
     }
 
-    /// Returns what to tell the peers: that this server has finished for good, or is only stopping.
+    /// Returns what to tell the peers: that this server has finished for good, or is only shutting
+    /// down.
     pub(crate) fn phase(self) -> ServerPhase {
         match self {
             Self::Leave | Self::Finish => ServerPhase::Finished,
@@ -62,7 +63,8 @@ impl Ending {
 /// Measures how long a peer has been unable to send or receive. After `Builder::linger`, the peer
 /// is *lost*: this server no longer waits for it before exiting.
 ///
-/// The table in the [parent module](super) lists the three timers of this type.
+/// Each peer has three timers of this type: `PeerSender::absence`, `PeerSender::departure` and
+/// `PeerReceiver::absence`. The table in the [parent module](super) compares them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AbsenceTimer {
     linger: Duration,
@@ -101,8 +103,8 @@ impl AbsenceTimer {
 pub(crate) struct EndingTimer {
     pub(crate) ending: Ending,
     /// What this server's last message tells the peers: that it has finished for good, or that it
-    /// is stopping and may restart. That message cannot be revoked, so this field stays the same
-    /// even if `ending` changes.
+    /// is shutting down and may restart. That message cannot be revoked, so this field stays the
+    /// same even if `ending` changes.
     pub(crate) phase: ServerPhase,
     /// Whether the server was already draining when the current `ending` began. A drain that begins
     /// later only adds its deadline, and does not change which wait applies to each peer.
@@ -120,7 +122,7 @@ pub(crate) struct EndingTimer {
 pub(crate) struct AwaitedPeer<'a> {
     pub(crate) link: &'a OutgoingLink,
     pub(crate) absence: AbsenceTimer,
-    /// Measures how long the peer has been silent, stopping or without an open inbox. Unlike
+    /// Measures how long the peer has been silent, shutting down or without an open inbox. Unlike
     /// `absence`, this timer ignores whether this server's frames reach the peer.
     pub(crate) departure: AbsenceTimer,
     /// Whether an attempt to connect to the peer has failed since this server began to end.
@@ -140,9 +142,9 @@ enum WaitPolicy {
     /// Until the peer is lost, which means that it has been away for the linger time. All shorter
     /// waits also end when the peer is lost.
     UntilLost,
-    /// Until the peer has been silent, stopping or without an open inbox for the linger time, but
-    /// at least for the linger time from the beginning of the ending. This is the only wait that
-    /// continues for a lost peer, which may be restarting at this moment.
+    /// Until the peer has been silent, shutting down or without an open inbox for the linger time,
+    /// but at least for the linger time from the beginning of the ending. This is the only wait
+    /// that continues for a lost peer, which may be restarting at this moment.
     UntilDeparted,
 }
 

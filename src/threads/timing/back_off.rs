@@ -1,4 +1,5 @@
-//! Reduces contention between the two threads at the ends of a channel.
+//! Reduces contention on the inbox and the outboxes, which the server's threads share with the
+//! application.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -25,15 +25,15 @@ use crate::time::Time;
 /// Detects when a thread runs later than planned, because the process was stopped or the machine
 /// was busy. Cassandra calls this a local pause.
 ///
-/// A paused thread cannot receive anything, so healthy peers appear silent. The input and output
-/// threads therefore extend their timeouts by the length of the pause, to avoid declaring those
-/// peers down.
+/// A suspended thread cannot receive anything, so healthy peers appear silent. The input and output
+/// threads therefore extend their timeouts by the length of the suspension, to avoid declaring
+/// those peers down.
 #[derive(Debug)]
 pub(crate) struct SuspensionDetector {
     /// The time at which the thread planned to run again, or `None` if it sleeps without a
     /// deadline.
     due: Option<Time>,
-    /// How late the thread may wake up without being considered paused.
+    /// How late the thread may wake up before the delay counts as a suspension.
     tolerance: Duration,
     /// The total time for which the thread should have run but did not.
     lost: Duration,
@@ -69,7 +69,7 @@ impl SuspensionDetector {
     }
 
     /// Records that the thread is running again, and compares `now` with the wake-up time that was
-    /// passed to `sleep`. Returns the delay if it is long enough to count as a pause.
+    /// passed to `sleep`. Returns the delay if it is long enough to count as a suspension.
     pub(crate) fn wake(&mut self, now: Time) -> Option<Duration> {
         let suspension = now.duration_since(self.due.unwrap_or(now));
         self.due = Some(now);

@@ -25,7 +25,7 @@ pub(crate) enum QuestionLogEntry {
     Answer(Envelope),
     /// A question was undeliverable.
     Returned { peer: Pid, question: Envelope, reason: ReturnReason },
-    /// A draining or stopping peer has not acknowledged a question.
+    /// A peer that drains or shuts down has not acknowledged a question.
     Unread { peer: Pid, question: Envelope },
     /// A question has left its outbox.
     Released(Envelope),
@@ -77,7 +77,7 @@ impl CallTable {
         *self.backlog.parked.get(queue.first()?)?
     }
 
-    /// Returns whether the last holder of the lock has scheduled all calls that can proceed.
+    /// Returns whether all calls that can proceed have been scheduled.
     pub(crate) fn is_idle(&self) -> bool {
         self.backlog.is_idle()
     }
