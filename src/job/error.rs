@@ -74,7 +74,8 @@ impl JobError {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JobFailure {
     pub(super) server: Pid,
-    /// Completes a sentence that begins with "server 2".
+    /// What happened to the server, such as "did not begin". The error message puts the server's
+    /// name in front: "server 2 did not begin".
     reason: String,
 }
 
@@ -96,7 +97,7 @@ impl JobFailure {
         self.reason.len()
     }
 
-    /// Returns a copy whose reason has at most this many bytes.
+    /// Returns a copy whose reason has at most `limit` bytes.
     pub(super) fn shortened(&self, limit: usize) -> Self {
         Self::new(self.server, shortened(&self.reason, limit))
     }

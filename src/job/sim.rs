@@ -22,7 +22,8 @@ use self::world::World;
 use crate::id::Pid;
 use crate::job::credits::WINDOW;
 
-/// Runs and checks one scenario. Then calls `check` for further checks.
+/// Runs the scenario that `draw` generates from `seed`, and checks its outcomes. Then calls
+/// `check`, with which a test adds its own assertions.
 fn simulate(seed: u64, draw: fn(&mut Rng) -> Scenario, check: fn(&World<'_>)) {
     let mut random = Rng::with_seed(seed);
     let scenario = draw(&mut random);
@@ -42,8 +43,9 @@ fn no_inbox_grows_while_one_server_of_a_cycle_keeps_reading() {
     run_seeds(seed_count(500) / 50, |seed| {
         simulate(seed, Scenario::draw_slow_boss, |world| {
             let bytes = world.largest_backlog;
-            // Until the boss has read its first result, deadlock detection can take it for stuck. A
-            // window may therefore double once.
+            // The boss is the server that hands out the tasks. Until it has read its first result,
+            // deadlock detection can consider it stuck. The limit of an inbox (`WINDOW`) may
+            // therefore double once.
             assert!((WINDOW / 2..WINDOW * 3).contains(&bytes), "an inbox has held {bytes} bytes");
         });
     });

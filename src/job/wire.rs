@@ -1,8 +1,7 @@
 //! Distinguishes a job's control messages from the application's messages.
 //!
-//! A [`ControlMessage`] message is sent as JSON, with the `msg_id` [`CONTROL`]. An application
-//! message may have the same id, and then gets the byte [`ESCAPE`] as a prefix. No JSON begins with
-//! that byte.
+//! A [`ControlMessage`] is sent as JSON, with the `msg_id` [`CONTROL`]. If an application message
+//! happens to have that id, it gets the byte [`ESCAPE`] as a prefix. No JSON begins with that byte.
 
 use crate::id::Pid;
 use crate::job::status::ControlMessage;

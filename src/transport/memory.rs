@@ -98,7 +98,8 @@ impl ConnectionOwner {
 }
 
 impl FrameSender for MemoryFrameSender {
-    /// Ignores the time limits, because connections within a process take no time.
+    /// Asks the network for a new connection. Ignores the time limits, because a simulated attempt
+    /// either ends at once, or fails after the network's own timeout.
     fn connect(&mut self, _timeouts: ConnectTimeouts) {
         // Discard the pending events, which belong to the previous connection.
         while self.events.try_recv().is_ok() {}

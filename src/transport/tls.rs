@@ -35,9 +35,9 @@ use crate::transport::net::{AttemptLauncher, ConnectAttempt, NetFrameSender};
 use crate::transport::tls::protocol::{PeerAddresses, TlsAcceptor};
 use crate::transport::{Dialer, FrameSender, TransportBinding};
 
-/// Sets how many incoming handshakes may be in progress, in addition to one per peer. With 4 peers,
-/// for example, 256 + 4 may come from the peers' known addresses. Another 256 + 4 may come from all
-/// other addresses.
+/// How many incoming handshakes may be in progress, in addition to one per peer. The limit applies
+/// separately to the peers' known addresses and to all other addresses. With 4 peers, for example,
+/// each of the two groups may have 256 + 4 handshakes.
 ///
 /// `listen` caps this constant at an eighth of the process's limit on open files.
 const SPARE_SLOTS: usize = 256;

@@ -18,7 +18,7 @@ impl<S> JobRelay<S> {
         self.server_mailbox.inbox.try_recv().ok().map(WakeupReason::Envelope)
     }
 
-    /// Returns the sender of the closure's inbox, unless that is closed.
+    /// Returns the sender of the closure's inbox, or `None` if the inbox is closed.
     pub(in crate::job) fn inbox_sender(&self) -> Option<&Sender<Envelope>> {
         self.inbox.sender()
     }

@@ -7,15 +7,18 @@ use crate::id::Pid;
 use crate::message::Envelope;
 use crate::time::Time;
 
-/// The outbox counts as blocked once a credit has waited in it for this long.
+/// The server's outbox counts as blocked once a credit message has waited in it for this long.
 const BLOCKED_AFTER: Duration = Duration::from_millis(10);
 
-/// The credits that wait in the outbox of the server's mailbox.
+/// Tracks the credit messages (`ControlMessage::Credit`) that wait in the server's outbox.
 ///
-/// Credits normally share that outbox with the application's messages, because a link that serves
-/// two busy outboxes uses smaller frames, which halves the throughput of large messages. But a
-/// message to one slow peer blocks the whole outbox, including the credits for all other peers. The
-/// relay then sends a copy of each blocked credit through its peer's outbox for statuses.
+/// Credits normally share that outbox with the application's messages. A separate outbox would
+/// halve the throughput of large messages, because a busy link switches to smaller frames whenever
+/// a second outbox sends over it.
+///
+/// But a message to one slow peer blocks the whole shared outbox, including the credits for all
+/// other peers. In that case, the relay sends a copy of each blocked credit through the peer's
+/// separate outbox in `JobRelay::status_outboxes`.
 #[derive(Default)]
 pub(super) struct QueuedCredits {
     /// How many envelopes have ever entered the outbox. The *position* of an envelope is the value

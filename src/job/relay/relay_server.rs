@@ -14,10 +14,11 @@ use crate::server::Server;
 /// the relay retries later. That outbox fills up only if its capacity is tiny.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// The number of unacknowledged bytes from which a link counts as busy.
+/// A link counts as busy if it has at least this many unacknowledged bytes.
 ///
 /// While two outboxes send over one link, the link limits its bytes in flight to about this many,
-/// or more on a long path. A second outbox therefore does not slow down a link that has fewer.
+/// or more on a long path. If a link has fewer bytes in flight anyway, using a second outbox does
+/// not slow it down.
 const BUSY_BYTES: u64 = 512 << 10;
 
 /// What the relay needs from a [`Server`] besides its mailbox. The simulation implements this

@@ -1,4 +1,4 @@
-//! The closure of a job, as a state machine with its two channels.
+//! Simulates the closure passed to `Job::run`, as a state machine that owns an outbox and an inbox.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;
@@ -13,7 +13,8 @@ use crate::message::{Envelope, Recipient};
 use crate::server::Mailbox;
 use crate::time::Time;
 
-/// The buffer of which every message is a slice, so that large messages need no allocation.
+/// A shared buffer of zeros. Every message is a slice of it, so that large messages need no
+/// allocation.
 static CONTENT: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; LARGEST_MESSAGE]);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,7 +47,8 @@ impl Message {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum State {
     Running,
-    /// The closure has dropped its outbox and is cleaning up. It returns an error at this time.
+    /// The closure has dropped its outbox and is cleaning up. It will return an error at the given
+    /// time.
     Failing(Time),
     Failed,
     /// The closure has failed with a `RecvError`.
@@ -141,7 +143,8 @@ impl<'a> Closure<'a> {
         self.fullest_inbox = self.fullest_inbox.max(self.readable.len());
     }
 
-    /// Returns whether the closure has made progress.
+    /// Runs a random number of steps, up to the server's `speed`. Returns whether the closure has
+    /// sent or read a message.
     pub(super) fn run(&mut self, now: Time, random: &mut Rng) -> bool {
         let before = self.steps;
         for _ in 0..random.usize(1..=self.server.speed) {

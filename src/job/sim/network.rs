@@ -27,7 +27,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_GRACE: Duration = Duration::from_millis(500);
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The indexes of the two streams to each peer.
+/// A server has two streams to each peer: `MAILBOX` carries the envelopes from the mailbox's
+/// outbox, and `STATUSES` those from the relay's `status_outboxes`. The constants are the indexes
+/// of the two streams.
 const MAILBOX: usize = 0;
 const STATUSES: usize = 1;
 
@@ -41,7 +43,7 @@ enum Packet {
 
 pub(super) struct Network<'a> {
     scenario: &'a Scenario,
-    /// The server that listens for each pid.
+    /// The running servers, indexed by pid. An entry is `None` while its server is not running.
     servers: Vec<Option<Server>>,
 }
 
@@ -59,12 +61,14 @@ struct Server {
     /// The events that have occurred, but were not yet sent to the relay.
     events: VecDeque<Event>,
     links: Rc<RefCell<Vec<LinkReport>>>,
-    /// Whether the closure's next message to a peer counts as too large.
+    /// Whether the server returns the closure's next message to a peer as too large, whatever its
+    /// size. This injects `Fault::TooLarge`.
     returns_next_message: bool,
-    /// The streams of messages and of statuses to each peer.
+    /// The two streams to each peer, indexed first by pid, and then by `MAILBOX` or `STATUSES`.
     streams: Vec<[Stream; 2]>,
     detectors: Vec<Detector>,
-    /// The end of the linger time, once the server shuts down.
+    /// The time by which a server that is shutting down exits, even with undelivered packets.
+    /// `None` until the server begins to shut down.
     stops_at: Option<Time>,
 }
 
@@ -156,7 +160,8 @@ impl<'a> Network<'a> {
         self.server(pid).take_envelopes(scenario, now, random)
     }
 
-    /// Advances by `step`, to the time `now`.
+    /// Simulates the period of length `step` that ends at `now`: delivers the packets that are due,
+    /// and emits events to the relays.
     pub(super) fn step(&mut self, step: Duration, now: Time, random: &mut Rng) {
         for pid in self.scenario.pids() {
             if self.scenario.is_suspended(pid, now) {
@@ -264,7 +269,8 @@ impl Server {
         }
     }
 
-    /// Makes a packet of an envelope, or returns the envelope to the relay if it is too large.
+    /// Returns the packet to send for `envelope`. If the envelope is too large, the packet is a
+    /// `Packet::Gap`, and the relay gets the envelope back in an `Event::Returned`.
     fn pack(&mut self, peer: Pid, envelope: Envelope, scenario: &Scenario) -> Packet {
         let excess = if wire::is_control(&envelope) {
             excess_of_reason(&envelope, scenario.max_reason)
@@ -286,12 +292,13 @@ impl Server {
     fn receive(&mut self, peer: Pid, packet: Packet) {
         match packet {
             Packet::Envelope(envelope) => {
-                // A server that runs no job has no relay.
+                // Sending fails if the server runs no job, because it then has no relay.
                 let _ = self.inbox.send(envelope);
             }
             Packet::Gap(incarnation) => {
                 self.events.push_back(Event::Missed { peer, incarnation, count: 1 });
-                // The messages after a gap never overtake its event.
+                // Emit all pending events now, because the messages after a gap must never overtake
+                // the `Event::Missed` that reports the gap.
                 while !self.events.is_empty() {
                     self.emit_event();
                 }
@@ -301,7 +308,7 @@ impl Server {
 
     fn emit_event(&mut self) {
         let event = self.events.pop_front().unwrap();
-        // A server that runs no job has no relay.
+        // Sending fails if the server runs no job, because it then has no relay.
         let _ = self.event_sender.send(event);
     }
 
@@ -366,7 +373,7 @@ impl Stream {
 
 /// Returns by how many bytes the reason of a failure in a control message exceeds `limit`.
 fn excess_of_reason(control: &Envelope, limit: usize) -> usize {
-    // Decoding is slow, so skip it where possible.
+    // Decoding is slow. Skip it if the whole message fits, because the reason then fits too.
     if control.msg.len() <= limit {
         return 0;
     }

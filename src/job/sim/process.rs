@@ -1,4 +1,4 @@
-//! One call of `Job::run`: a closure and its relay.
+//! Simulates one call of `Job::run`, which consists of a closure and its relay.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(super) struct Process<'a> {
     clock: JobClock,
     descheduled_until: Time,
     pub(super) relay: JobRelay<SimulatedRelayServer>,
-    /// When the relay's wait times out.
+    /// When the relay gets its next turn, unless a channel wakes it earlier.
     wakes_at: Time,
     beginning: Receiver<()>,
     result_sender: Sender<ClosureResult>,
@@ -37,10 +37,10 @@ pub(super) struct Process<'a> {
     pub(super) has_begun: bool,
     pub(super) has_called_closure: bool,
     has_returned: bool,
-    /// The servers from which this process has ever lacked credit while its closure was stuck:
-    /// blocked in `send`, and not reading its unread messages.
+    /// The servers whose credit this process has ever waited for while its closure was stuck. A
+    /// closure is stuck if it is blocked in `send`, and does not read the messages in its inbox.
     pub(super) was_stuck_behind: BTreeSet<Pid>,
-    /// What `run` has returned.
+    /// The result of the simulated `Job::run`. `None` until that call has returned.
     pub(super) result: Option<JobOutcome>,
 }
 
@@ -103,7 +103,8 @@ impl<'a> Process<'a> {
         self.closure.readable.iter().copied().chain(withheld).collect()
     }
 
-    /// Gives the relay a turn, if its thread would wake up. Returns whether a channel has woken it.
+    /// Calls `JobRelay::turn` if a real relay thread would wake up at `now`, because a channel is
+    /// ready or its wait has timed out. Returns whether a channel was ready.
     pub(super) fn step(&mut self, now: Time, random: &mut Rng) -> bool {
         if !self.has_returned {
             self.report_result();
@@ -161,8 +162,9 @@ impl<'a> Process<'a> {
             return;
         }
         for server in self.scenario.pids() {
-            // A server that lacked credit from itself has already widened its own window in this
-            // turn, so `may_send` no longer shows the lack.
+            // Assume that a stuck server lacks credit for messages to itself. `may_send` cannot
+            // tell, because the turn that has just run has already resolved that deadlock by
+            // granting more credit.
             let lacked_credit = server == self.pid || !self.protocol().may_send(server.into());
             if includes(self.pid, to, server) && lacked_credit {
                 self.was_stuck_behind.insert(server);

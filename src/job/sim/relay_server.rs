@@ -33,7 +33,8 @@ pub(super) struct SimulatedRelayServer {
     pub(super) random: RefCell<Rng>,
 }
 
-/// What a server publishes about its link to one peer.
+/// The state of a simulated server's link to one peer. The network updates it, and the relay reads
+/// it through `diagnose` and `is_link_busy`.
 #[derive(Clone, Copy, Default)]
 pub(super) struct LinkReport {
     pub(super) refused_for: Option<Duration>,

@@ -41,13 +41,14 @@ pub(super) struct Scenario {
     /// Which servers are suspended, and when. During a suspension, none of the server's threads
     /// run, and no new process of it starts.
     pub(super) suspensions: Vec<(Pid, Range<Time>)>,
-    /// How many bytes `max_message` leaves for the reason of a failure.
+    /// The longest error text that a status can carry, in bytes. This simulates a small
+    /// `max_message`: a status with a longer text is returned as too large.
     pub(super) max_reason: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Expectation {
-    /// All faults can be waited out, so every job succeeds.
+    /// All faults are harmless, such as an outage that ends in time, so every job must succeed.
     Success,
     /// The given server has the only fault, and only in its first process. The errors of all other
     /// servers must name that server, and a retry must succeed.
@@ -85,11 +86,11 @@ pub(super) enum Style {
     Forward,
 }
 
-/// When a closure stops reading.
+/// Determines when a closure stops reading its inbox.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Reading {
     ToTheEnd,
-    /// Knows how many messages to expect, and fails with a `RecvError` if the inbox ends before.
+    /// Reads as many messages as it expects, and fails with a `RecvError` if the inbox ends early.
     Counting,
     /// Reads at most this many messages, in a job with `allow_unread`.
     AtMost(usize),
@@ -112,12 +113,12 @@ pub(super) enum Fault {
     KeepsOutbox,
     OtherOrder,
     NeverStarts,
-    /// A plain `Server` takes the place of the job.
+    /// The server starts as a plain `Server`, and never runs a job.
     RunsNoJob,
 }
 
 impl Fault {
-    /// Returns a part of the error that all servers should report.
+    /// Returns a text that each server's error message must contain if this fault strikes.
     pub(super) fn symptom(self) -> &'static str {
         match self {
             Self::Error(..) => "disk full",
@@ -132,7 +133,7 @@ impl Fault {
         }
     }
 
-    /// Returns whether the server never takes part in a job.
+    /// Returns whether this fault keeps its server from ever taking part in a job.
     pub(super) fn is_absence(self) -> bool {
         matches!(self, Self::NeverStarts | Self::RunsNoJob)
     }
@@ -214,7 +215,8 @@ impl Scenario {
         Self { expectation, ..Self::without_faults(servers, random) }
     }
 
-    /// Draws a source that fails when a slow reader has most of its 200 messages still to read.
+    /// Draws a source that sends 200 messages to a slow reader, and fails while most of them are
+    /// still unread.
     pub(super) fn draw_failure_behind_backlog(random: &mut Rng) -> Self {
         let mut scenario = Self::burst(200, random);
         let fault = Fault::Error(u32::MAX, LONGEST_SCHEDULING_DELAY * 5);
@@ -238,7 +240,8 @@ impl Scenario {
         Self::burst(500, random)
     }
 
-    /// Returns a source that sends `count` small messages at once, and their reader.
+    /// Returns a scenario with two servers: one sends `count` small messages at once, and the other
+    /// reads them.
     fn burst(count: usize, random: &mut Rng) -> Self {
         let [source, reader] = [0, 1].map(Pid::new);
         let mut servers = vec![
@@ -313,7 +316,7 @@ impl Scenario {
         }
     }
 
-    /// Returns how many messages a server gets if all goes well.
+    /// Returns how many messages server `to` receives in a run without faults.
     pub(super) fn messages_for(&self, to: Pid) -> usize {
         self.pids().map(|from| self.messages_between(from, to)).sum()
     }
@@ -369,8 +372,9 @@ impl Scenario {
         self.expectation = Expectation::Blame(culprit, fault);
         self.retries = u32::from(!fault.is_absence() && random.bool());
         if matches!(fault, Fault::Error(..)) {
-            // A reason that is too long loses its middle. The part before the cut must still
-            // contain the text of `Fault::symptom`.
+            // A server shortens an error text that exceeds `max_reason` by cutting out its middle.
+            // Keep `max_reason` large enough that the first half still contains the text of
+            // `Fault::symptom`.
             self.max_reason = random.usize(2 * "failed: disk full…".len()..300);
         }
     }
@@ -410,7 +414,8 @@ impl Scenario {
         self.outages.push(Outage { from, to, during, refuses });
     }
 
-    /// Draws a fault that is certain to strike this server.
+    /// Draws a fault that is certain to take effect on server `pid`. For example, `TooLarge` is
+    /// drawn only if the server sends a message to a peer.
     fn draw_fault(&self, pid: Pid, random: &mut Rng) -> Fault {
         let longest_cleanup = if random.bool() { SENT_DELAY * 2 } else { ROOT_CAUSE_TIMEOUT / 3 };
         let cleanup = up_to(longest_cleanup, random);

@@ -40,12 +40,13 @@ pub(super) struct World<'a> {
     pub(super) largest_backlog: u64,
 }
 
-/// Runs the jobs of one server.
+/// Tracks the successive processes of one server: when the next one starts, and the results so far.
 #[derive(Default)]
 struct Supervisor {
-    /// The index of the running process.
+    /// The index of the server's running process in `World::processes`.
     current: Option<usize>,
-    /// When the current process has started, or the next one will. `None` after the last.
+    /// The start time of the running process, or of the next process if none is running. `None`
+    /// once the server will run no more jobs.
     starts_at: Option<Time>,
     starts: usize,
     round: u32,
@@ -108,7 +109,8 @@ impl<'a> World<'a> {
         }
         let fault = self.scenario.server(pid).faults.get(supervisor.starts).copied().flatten();
         if fault == Some(Fault::RunsNoJob) {
-            // No process of a job has this incarnation.
+            // Give the plain server an incarnation that no job uses. The processes of jobs count up
+            // from 1.
             let incarnation = incarnation(u64::from(u32::MAX - pid.as_u32()));
             self.network.start(pid, incarnation, fault, &mut self.random);
         }
@@ -134,7 +136,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Returns whether the server has made progress.
+    /// Runs the closure and the relay of server `pid` for one step, and checks the promises of
+    /// `Job`. Returns whether the server has made progress.
     fn step(&mut self, pid: Pid) -> bool {
         let Supervisor { current: Some(current), starts_at: Some(started_at), .. } =
             self.supervisors[index(pid)]
@@ -273,17 +276,20 @@ impl<'a> World<'a> {
         if matches!(self.scenario.expectation, Expectation::Blame(_, fault) if fault.is_absence()) {
             assert!(self.now - process.started_at < TIMEOUT * 3 / 2, "the timeout counts twice");
         }
-        // Promise 2: a failure ends the channels.
+        // Promise 2 of `Job`: a failure disconnects the inbox and the outbox. After a success, both
+        // must be closed too.
         assert!(process.closure.has_inbox_ended && process.relay.is_outbox_closed());
         if process.result != Some(Ok(())) {
             return;
         }
-        // Promise 1: every closure has succeeded, and has read every message that it wants.
+        // Promise 1 of `Job`: this process has succeeded, so every closure must have succeeded, and
+        // must have read every message that it wants.
         for server in self.scenario.pids() {
             let reader = self.partner(process, server);
             assert_eq!(reader.view(), process.view());
             assert_eq!(reader.closure.state, State::Succeeded);
-            // The closure has read without gaps, so the number says whether it has read all.
+            // A closure reads without gaps, so counting its messages is enough to show that it has
+            // read all of them.
             let all = self.scenario.messages_for(server);
             let wanted = match self.scenario.server(server).reading {
                 Reading::AtMost(count) => count.min(all),
@@ -338,7 +344,8 @@ fn incarnation(number: u64) -> Incarnation {
     Incarnation::of(IncarnationNumber::from_wire(number).unwrap())
 }
 
-/// Selects the messages from any process of the source's server.
+/// Returns the messages in `all` that come from the same server as `source`, whichever of that
+/// server's processes has sent them.
 fn from<'a>(source: &Process<'_>, all: impl IntoIterator<Item = &'a Message>) -> Vec<Message> {
     all.into_iter().filter(|message| message.from == source.pid).copied().collect()
 }

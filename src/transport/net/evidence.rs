@@ -11,7 +11,8 @@ use socket2::SockAddr;
 
 use crate::stats::ConnectionFailure;
 
-/// The evidence that a failed address is the one that the peer uses, from weakest to strongest.
+/// Ranks an address at which connecting has failed by how likely it is to be the peer's real
+/// address. The variants go from the least likely to the most likely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum AddressEvidence {
     /// Nothing listens at `::1`. That is normal, because a server at `localhost` uses `127.0.0.1`.
@@ -39,7 +40,7 @@ pub(super) enum AddressEvidence {
 }
 
 impl AddressEvidence {
-    /// Returns the evidence for an address that did not accept the connection.
+    /// Ranks an address that did not accept the connection.
     pub(super) fn of_connect(address: &SockAddr, error: &io::Error) -> Self {
         let is_ipv6_loopback = address.as_socket().is_some_and(|it| it.ip() == Ipv6Addr::LOCALHOST);
         match error.kind() {
@@ -51,8 +52,7 @@ impl AddressEvidence {
         }
     }
 
-    /// Returns the evidence for an address that accepted the connection, and then failed the
-    /// handshake.
+    /// Ranks an address that accepted the connection, and then failed the handshake.
     pub(super) fn of_handshake(address: &SockAddr, cause: ConnectionFailure) -> Self {
         match cause {
             ConnectionFailure::OtherServer if is_local(address) => Self::LocalServer,

@@ -27,23 +27,27 @@ pub(crate) struct NetFrameSender {
     attempt: ConnectAttempt,
     /// Receives the result of the running attempt to connect, if there is one.
     result: Option<Receiver<AttemptResult>>,
-    /// Receives the result of the running search for the peer at the other addresses of its name.
+    /// Receives the result of the running *search*, if there is one. A search is an extra attempt
+    /// that tries the other addresses of the peer's host name, after the address of the last
+    /// connection has failed.
     ///
-    /// The peer probably uses none of those addresses, and each can take seconds to fail. So the
-    /// search runs alongside the regular attempts, which try the address of the last connection and
-    /// must reveal a crash of the peer without delay.
+    /// The peer probably uses none of those addresses, and each can take seconds to fail. The
+    /// regular attempts do not wait for the search, because they must reveal a crash of the peer
+    /// without delay.
     search: Option<Receiver<AttemptResult>>,
-    /// Receives the result of the oldest running attempt that a newer one has replaced.
+    /// Receives the result of an attempt that was still running when `connect` started a newer one.
+    /// If there are several such attempts, this is the oldest.
     ///
-    /// The replaced attempt keeps running, because it finishes first if every DNS lookup is slow.
-    /// Its addresses may be outdated, though. So the newer attempt continues too, and takes over if
-    /// it connects to a different address.
+    /// The older attempt is kept because it finishes first if every DNS lookup is slow. Its
+    /// addresses may be outdated, though. So the newer attempt continues even after the older one
+    /// has connected. If the newer attempt connects to a different address, its connection replaces
+    /// the older attempt's.
     replaced: Option<Receiver<AttemptResult>>,
     /// The time limits of the latest attempt.
     timeouts: ConnectTimeouts,
     connection: Option<Box<dyn Connection>>,
-    /// Whether a send on `connection` has failed. It may have written only a part of its frame, so
-    /// the connection must not be used again.
+    /// Whether a send on `connection` has failed. The send may have written only a part of its
+    /// frame, so the connection must not be used again.
     is_lost: bool,
     launcher: AttemptLauncher,
 }

@@ -17,9 +17,9 @@ const CAPACITY: usize = 256;
 /// Starts each connection attempt on a thread of its own, so that a slow attempt delays no other.
 ///
 /// Spawning a thread can fail, for example because the application starts a thread for each client
-/// and has reached the system's limit. So that the server can still reconnect, the launcher starts
-/// a standby thread in advance, which runs such attempts one after another. The standby thread
-/// exits when the last clone of the launcher is dropped.
+/// and has reached the system's limit. The server must still be able to reconnect in that case. So
+/// the launcher starts a standby thread in advance, which runs the attempts that got no thread, one
+/// after another. The standby thread exits when the last clone of the launcher is dropped.
 #[derive(Clone)]
 pub(crate) struct AttemptLauncher {
     standby: Sender<AttemptLaunch>,

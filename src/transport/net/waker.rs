@@ -5,8 +5,9 @@ use std::sync::Arc;
 use crate::trace::log;
 use crate::transport::InputWaker;
 
-/// The frame receiver must keep a clone of the `Arc`, because dropping the last clone closes the
-/// `mio::Waker`, which discards a pending wake-up.
+/// Wakes the input thread through mio. The frame receiver must keep a clone of the `Arc`. Otherwise
+/// the output thread could drop the last clone, which closes the `mio::Waker` and discards a
+/// pending wake-up.
 impl InputWaker for Arc<mio::Waker> {
     fn wake(&self) {
         if let Err(error) = mio::Waker::wake(self) {

@@ -53,7 +53,7 @@ const ACCEPTS_AT_ONCE: usize = 16;
 /// this many are waiting, no connections are accepted and no handshakes advance.
 const MAX_REJECTIONS: usize = 64;
 
-/// Owns the listening socket and the incoming connections. It passes their bytes to an
+/// Owns the listening socket and the incoming connections. It passes their bytes to a
 /// [`TlsAcceptor`], which authenticates the clients and decrypts their frames.
 pub(super) struct TlsFrameReceiver {
     poll: Poll,
@@ -76,8 +76,9 @@ pub(super) struct TlsFrameReceiver {
 
 struct AcceptedSocket {
     socket: Socket,
-    /// Whether `mio` has reported that the connection was closed or has failed. It reports that
-    /// only once, so the input thread must then read to the end without waiting for another event.
+    /// Whether `mio` has reported that the connection was closed or has failed. `mio` reports that
+    /// only once, so the input thread must read to the end of the connection without waiting for
+    /// another event.
     is_ending: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Mutual TLS 1.3 between servers, without sockets, clock or threads.
 //!
-//! 1. A [`TlsClient`] and an [`TlsAcceptor`] complete a handshake with raw public keys (RFC 7250).
+//! 1. A [`TlsClient`] and a [`TlsAcceptor`] complete a handshake with raw public keys (RFC 7250).
 //!    Each side accepts only keys that the configuration lists.
 //! 2. The acceptor sends [`CONFIRMATION`]. TLS itself does not tell a client that its key was
 //!    accepted.

@@ -25,7 +25,8 @@ const BOUND: Duration = Duration::from_secs(60);
 /// The size of a frame's body. Only a few such frames fit into a socket's buffer.
 const BODY_BYTES: usize = 100_000;
 
-/// Returns keys with which a server accepts itself as its peer.
+/// Returns a keyring that lists its own key as the key of `PEER`, so that both ends of a connection
+/// can use the same keyring.
 fn keyring() -> Arc<Keyring> {
     let secret = SecretKey::generate().unwrap();
     let peers = [(PEER, vec![secret.public_key()])].into();
@@ -67,8 +68,8 @@ impl Pair {
         }
     }
 
-    /// Receives frames, and polls the frame sender whenever the sender's output thread would be
-    /// woken. Returns the number of frames once no further wake-up comes.
+    /// Receives frames until the sending side has no more to write, and returns how many have
+    /// arrived. Like a real output thread, it polls the frame sender only after a wake-up.
     fn receive_all(&mut self) -> usize {
         let mut frames = 0;
         loop {
@@ -142,8 +143,8 @@ fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
     assert_eq!(frame_receiver.poll_rejection(), None);
 }
 
-/// The frame sender never connects, as may be the case for a peer that has ended. So only the
-/// incoming connection can cause the lookup.
+/// The frame sender in this test never connects, so only the incoming connection can cause the DNS
+/// lookup. A real server may not connect either, if the peer has ended.
 #[test]
 fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let keys = keyring();

@@ -54,8 +54,8 @@ pub(super) fn send(
     let hint = Box::into_raw(Box::new(LentBody { _guard: queued_bytes.count(len), _body: body }));
     let mut message = zmq_sys::zmq_msg_t::default();
     // SAFETY: `data` points to `len` bytes. They neither move nor change while the `Bytes` in
-    // `hint` is alive, wherever `hint` is stored. libzmq only reads them, since the message is
-    // sent.
+    // `hint` is alive, wherever `hint` is stored. libzmq never writes to them, because the message
+    // is only used for sending.
     //
     // Once `zmq_msg_init_data` succeeds, the message owns `hint`. libzmq calls `release` exactly
     // once, when it drops its last reference to the message. The call happens on this thread or on

@@ -39,8 +39,9 @@ const CONNECTIONS_PER_PEER: usize = 3;
 /// another. On a network with very high latency, a sweep can make a peer seem down.
 pub(super) const SPARE_CONNECTIONS: usize = 256;
 
-/// The minimum time between two sweeps, in which `limit_connections` closes all connections.
-/// Without it, many other clients could cause constant sweeps, and so keep the peers disconnected.
+/// The minimum time between two sweeps. (In a sweep, `limit_connections` closes all connections.)
+/// Without this minimum, a crowd of other clients could cause constant sweeps, and so keep the
+/// peers disconnected.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long to wait for libzmq to release the address after the socket is unbound.
@@ -151,8 +152,8 @@ impl ZmqFrameReceiver {
         Ok(Err(DecodeError::Parts))
     }
 
-    /// Lets libzmq accept connections again, if a sweep has unbound the socket. The caller must
-    /// call `receive` before it calls `wait` again.
+    /// Lets libzmq accept connections again, if `limit_connections` has unbound the socket in order
+    /// to close all connections. The caller must call `receive` before it calls `wait` again.
     fn resume_accepting(&mut self) -> io::Result<()> {
         if self.is_bound {
             return Ok(());
@@ -257,7 +258,8 @@ fn check_free_descriptors() -> io::Result<()> {
 }
 
 /// Fails unless the process can spawn `count` more threads, because libzmq aborts if it cannot
-/// spawn its own. Each test thread spawns the next and waits for it, so that all exist at once.
+/// spawn its own. The check spawns a chain of threads, in which each waits for the next, so that
+/// all exist at once.
 fn check_free_threads(count: usize) -> io::Result<()> {
     if count == 0 {
         return Ok(());

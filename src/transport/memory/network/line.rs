@@ -10,10 +10,11 @@ use crate::time::Time;
 
 /// The longest delay of a duplicated or reordered frame.
 ///
-/// It must be shorter than the peer timeout. After a peer restarts, a delayed frame from its old
-/// process can still arrive. The server rejects such a frame because of the earlier start time. But
-/// after a peer timeout of silence, the server accepts any start time, in case the peer's clock was
-/// set back. The delayed frame could then look like another restart.
+/// This delay must be shorter than the peer timeout. After a peer restarts, a delayed frame from
+/// its old process can still arrive. The server normally rejects that frame, because the old
+/// process has an earlier start time than the new one. But once the peer has been silent for the
+/// peer timeout, the server accepts any start time, in case the peer's clock was set back. The
+/// delayed frame could then look like another restart.
 const DETOUR: Duration = Duration::from_secs(3);
 
 /// The faults that are injected into the traffic from one server to another. `loss`, `repeats` and
@@ -43,8 +44,9 @@ pub(crate) struct LineFaults {
 /// generator, so traffic on other links does not affect which frames this one loses or delays.
 pub(crate) struct SimulatedLine {
     pub(crate) faults: LineFaults,
-    /// The arrival time of the last frame that was not picked for reordering. The next such frame
-    /// cannot arrive before this time, which keeps these frames in order.
+    /// The arrival time of the previous frame. The next frame cannot arrive earlier, which keeps
+    /// the frames in order. Duplicates and frames that are reordered on purpose neither update nor
+    /// obey this time.
     last_arrival: Time,
     rng: Rng,
 }

@@ -1,5 +1,6 @@
-//! A frame sender to a peer whose name has several addresses. Each test plays DNS and the servers
-//! at those addresses, so it sees every lookup and handshake, and decides when and how they end.
+//! Tests a `NetFrameSender` whose peer has a host name with several addresses. Each test acts as
+//! DNS and as the servers at those addresses. It therefore sees every lookup and handshake, and
+//! decides when and how they end.
 
 use std::net::{SocketAddr, TcpListener};
 
@@ -16,7 +17,8 @@ use crate::transport::ConnectionEvent::{Failed, Made};
 use crate::transport::net::attempt::candidates_at;
 use crate::transport::net::{ConnectionOpener, OpenError};
 
-/// A step at which an attempt waits for the test.
+/// A blocking step of a connection attempt. The attempt waits until the test supplies the step's
+/// result.
 #[derive(Debug)]
 enum Step {
     Lookup(Sender<Vec<SocketAddr>>),
@@ -39,7 +41,8 @@ impl Handshake {
     }
 }
 
-/// Passes each step to the test. A step fails if the test drops it.
+/// An opener that passes each lookup and handshake to the test as a `Step`. If the test drops the
+/// `Step` without an answer, the lookup or handshake fails.
 struct ScriptedOpener(Sender<Step>);
 
 impl ConnectionOpener for ScriptedOpener {
@@ -165,13 +168,14 @@ impl Bench {
         self.expect_event(Failed(Refused));
     }
 
-    /// Starts an attempt, and returns its lookup unanswered.
+    /// Starts an attempt, and waits until it blocks in its DNS lookup. Returns the channel on which
+    /// the test can answer that lookup.
     fn start_lookup(&mut self) -> Sender<Vec<SocketAddr>> {
         self.connect();
         self.expect_lookup()
     }
 
-    /// Answers a lookup with this address, and lets the handshake there succeed.
+    /// Answers `lookup` with `address`, and lets the handshake at that address succeed.
     fn complete(&self, lookup: &Sender<Vec<SocketAddr>>, address: SocketAddr) {
         lookup.send(vec![address]).unwrap();
         self.expect_handshake(address).succeed();
@@ -333,8 +337,9 @@ fn no_attempt_outlives_a_change_of_the_keys() {
     assert_eq!(bench.frame_sender.poll(Time::START), None);
 }
 
-/// The attempt connects to one of the wrong servers again, as if there were no other address. That
-/// server can then report a rejection, so the mistake is visible on both sides.
+/// If every address leads to a wrong server, the attempt connects to one of them again, as if there
+/// were no other address. That server can then report a rejection, so the mistake is visible on
+/// both sides.
 #[test]
 fn a_wrong_server_is_not_skipped_if_all_addresses_lead_to_wrong_servers() {
     let mut bench = Bench::new();

@@ -16,14 +16,14 @@ use std::time::{Duration, Instant};
 
 use crate::transport::ACCEPT_TIMEOUT;
 
-/// The period over which handshakes can save up unused CPU time, to spend it in one burst.
-/// Handshakes may use only a fraction of the input thread's time. If that fraction is a tenth, for
-/// example, a burst can take 50 ms of CPU time.
+/// Limits how much unused CPU time handshakes can save up for one burst. Handshakes may use only a
+/// share of the input thread's time, and can save up their share of this period. With a share of a
+/// tenth, for example, a burst can take 50 ms of CPU time.
 const BURST: Duration = Duration::from_millis(500);
 
-/// The most that one handshake step counts against the CPU time budget for handshakes. A step never
-/// needs this much CPU time, so a longer measurement means that the thread was descheduled during
-/// the step.
+/// The most time that is charged for one handshake step to the CPU time budget for handshakes. A
+/// step never needs this much CPU time, so a longer measurement means that the thread was
+/// descheduled during the step.
 const LONGEST_SLICE: Duration = Duration::from_millis(5);
 
 /// Whether a connection comes from a known IP address of a peer.

@@ -1,4 +1,4 @@
-//! Clients and an acceptor, without sockets and in virtual time.
+//! Tests TLS clients against a `TlsAcceptor`, without sockets and in virtual time.
 
 mod admission;
 
@@ -87,15 +87,16 @@ impl Bench {
         config::client(&self.client_keys(), SERVER).unwrap()
     }
 
-    /// Opens the connection `id`, and runs its handshake up to the client's last messages, which
-    /// stay unsent in the returned client.
+    /// Opens the connection `id`, and runs all but the last step of its handshake. Returns the
+    /// client, which has not yet sent its final handshake messages.
     fn begin(&mut self, id: usize, config: ClientConfig) -> ClientConnection {
         self.acceptor.handle_connected(id, None, self.now);
         self.greet(id, config)
     }
 
-    /// Runs a handshake up to the client's last messages, like [`begin`](Self::begin), but on a
-    /// connection that was already passed to `handle_connected`.
+    /// Runs all but the last step of a handshake, and returns the client. Unlike
+    /// [`begin`](Self::begin), it requires a connection that was already passed to
+    /// `handle_connected`.
     fn greet(&mut self, id: usize, config: ClientConfig) -> ClientConnection {
         let mut client =
             ClientConnection::new(Arc::new(config), Ipv4Addr::LOCALHOST.into()).unwrap();
@@ -132,7 +133,7 @@ impl Bench {
         reply
     }
 
-    /// Returns the number of new frames.
+    /// Takes all decrypted frames from the acceptor, and returns how many there were.
     fn frames(&mut self) -> usize {
         let mut count = 0;
         while let Some((frame, _)) = self.acceptor.poll_frame() {
@@ -311,7 +312,8 @@ fn only_incomplete_handshakes_time_out() {
 fn a_long_handshake_is_rejected() {
     let mut bench = Bench::new();
     bench.acceptor.handle_connected(0, None, bench.now);
-    // A record of 8 KiB, which begins a `ClientHello` of 60 KiB.
+    // Build a TLS record of 8 KiB. Its content is the beginning of a `ClientHello` that claims to
+    // have 60 KiB.
     let record = [&[22, 3, 1, 0x20, 0, 1, 0, 0xf0, 0][..], &[0; 8_188]].concat();
     bench.send(0, &record);
     assert!(bench.closed.is_empty());

@@ -1,4 +1,4 @@
-//! A frame receiver closes all its connections if far too many are open.
+//! Tests sweeps: a `ZmqFrameReceiver` closes all its connections if far too many are open.
 
 use std::io::{ErrorKind, Read};
 use std::os::unix::net::UnixStream;
@@ -44,10 +44,12 @@ impl Bench {
         assert!(self.frame_receiver.receive().unwrap().is_none());
     }
 
-    /// Checks that a turn closes none of `connections`. libzmq closes connections in the
-    /// background, so the check first opens one more connection, and adds it to `connections`. If
-    /// the turn has started a sweep, libzmq accepts the new connection only after it has begun that
-    /// sweep.
+    /// Runs a `turn`, and checks that it closes none of `connections`.
+    ///
+    /// libzmq closes connections in the background, so an immediate check could miss a sweep. This
+    /// method therefore opens one more connection after the turn, and adds it to `connections`.
+    /// libzmq accepts the new connection only after it has begun any sweep that the turn has
+    /// requested.
     #[track_caller]
     fn assert_kept(&mut self, connections: &mut Vec<UnixStream>, now: Time) {
         self.turn(now);

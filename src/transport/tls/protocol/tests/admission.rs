@@ -1,4 +1,4 @@
-//! Floods of unauthenticated connections, in virtual time.
+//! Tests how a `TlsAcceptor` copes with floods of unauthenticated connections, in virtual time.
 
 use std::ops::Range;
 
@@ -32,8 +32,8 @@ impl Bench {
         self.perform_actions();
     }
 
-    /// Simulates the next handshake step as taking `length`, and returns the id of its connection.
-    /// Returns `None` if the acceptor grants no time slice.
+    /// Simulates the next handshake step, which takes the time `length`, and returns the id of the
+    /// connection that got the step. Returns `None` if the acceptor grants no time slice.
     fn take_slice(&mut self, length: Duration) -> Option<usize> {
         let slice = self.acceptor.poll_handshake(self.now)?;
         let id = slice.id;
