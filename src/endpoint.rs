@@ -40,9 +40,9 @@ impl Endpoint {
         }
     }
 
-    /// Returns whether this endpoint is `Host::All`: the server listens on all addresses by
-    /// default, and not because `listen` says so. Without keys, such a server refuses connections
-    /// from public addresses.
+    /// Returns whether the host is `Host::All`. In that case the server listens on all addresses
+    /// because its url has a host name, and not because the field `listen` says so. Without keys,
+    /// such a server refuses connections from public addresses.
     pub(crate) fn is_implicit(&self) -> bool {
         matches!(self, Self::Tcp { host: Host::All, .. })
     }

@@ -62,9 +62,11 @@ pub enum NoAnswer {
         may_have_run: bool,
     },
     /// The peer is down, does not hear this server, has left, was restarted, or was removed from
-    /// the configuration. The error also occurs if the peer is away, drains or has declined the
-    /// question, and the call does not wait for the peer. That happens if the asker
-    /// [fails fast](crate::Asker::fail_fast), or if this server [drains](crate::Server::drain).
+    /// the configuration.
+    ///
+    /// A call normally waits for a peer that is away, drains or has declined the question. But if
+    /// the asker [fails fast](crate::Asker::fail_fast), or if this server
+    /// [drains](crate::Server::drain), the call can fail with this error instead.
     #[error("peer {pid} is unavailable{}", because(.diagnosis.as_ref()))]
     #[non_exhaustive]
     PeerGone {
@@ -119,9 +121,10 @@ impl NoAnswer {
     /// again. It says nothing about your earlier attempts: if one of them gave `true`, the question
     /// may have run, whatever the last error says.
     ///
-    /// `true` only means that this server cannot tell, so retry only a question that changes
-    /// nothing, or that has a [unique id](crate::Envelope) and goes to the same peer. Being
-    /// idempotent is not enough, because the first attempt may still run after a later call.
+    /// `true` only means that this server cannot tell. A retry is then safe in only two cases: the
+    /// question changes nothing, or it has a [unique id](crate::Envelope) and goes to the same peer
+    /// again. Being idempotent is not enough, because the first attempt may still run after a later
+    /// call.
     ///
     /// Limit your retries, because some errors, such as [`Ended`](Self::Ended), are permanent.
     ///
@@ -146,7 +149,8 @@ impl NoAnswer {
         }
     }
 
-    /// Replaces the diagnosis of the peer that this error names, if `find` has one.
+    /// Updates the diagnosis in a `TimedOut` or `PeerGone` error. `find` is called with the pid
+    /// that the error names. If it returns `None`, the old diagnosis stays.
     pub(crate) fn diagnose(&mut self, find: impl FnOnce(Pid) -> Option<Diagnosis>) {
         if let Self::TimedOut { pid, diagnosis, .. } | Self::PeerGone { pid, diagnosis, .. } = self
             && let Some(found) = find(*pid)

@@ -3,8 +3,8 @@
 use std::io;
 use std::thread::{self, JoinHandle};
 
-/// Starts a thread with a name. The error names the operation that failed, because the system
-/// reports only "Resource temporarily unavailable".
+/// Starts a thread with a name. An error gets the prefix "cannot start a thread", because the
+/// system reports only "Resource temporarily unavailable".
 pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,

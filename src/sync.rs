@@ -2,7 +2,8 @@
 
 use std::sync::{self, MutexGuard, PoisonError};
 
-/// Works like the standard mutex, but stays usable after a thread has panicked with the lock.
+/// Works like the standard mutex, but stays usable after a thread has panicked while it held the
+/// lock.
 ///
 /// Ignoring the poison hides no panic, because the panic is reported when its thread is joined.
 /// Until then, the other threads must still be able to end the server in order.

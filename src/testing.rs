@@ -230,13 +230,15 @@ impl Network {
         self.change(&both_ways(a, b), move |faults| faults.delay = range.clone());
     }
 
-    /// Drops this share of the frames between two servers, from 0.0 to 1.0, in both directions.
+    /// Drops frames between two servers at random, in both directions. `share` is the fraction that
+    /// is lost, from 0.0 to 1.0.
     pub fn lose(&self, a: Pid, b: Pid, share: f64) {
         self.change(&both_ways(a, b), move |faults| faults.loss = share);
     }
 
-    /// Ends all faults. The servers connect again within about a second. Frames that would take
-    /// another 20 ms or more to arrive are dropped, so that none turns up long after the faults.
+    /// Ends all faults. The servers connect again within about a second. Delayed frames that would
+    /// take another 20 ms or more to arrive are dropped, so that no old frame turns up long after
+    /// the faults have ended.
     pub fn heal(&self) {
         self.driver.with(network::SimulatedNetwork::heal);
     }

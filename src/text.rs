@@ -1,4 +1,5 @@
-//! Text from outside the library: the errors and panics of applications and peers.
+//! Escapes, shortens and formats text that comes from outside the library, such as the error
+//! messages and panics of applications and peers.
 
 use std::any::Any;
 use std::error::Error;
@@ -13,8 +14,8 @@ pub fn escaped(value: impl Display) -> impl Display {
 }
 
 /// Works like [`escaped`], but for compact JSON, with escapes such as `\u2028`. The JSON keeps its
-/// meaning, because the escaped characters can occur only within its strings. All of them are below
-/// U+10000, so four hexadecimal digits suffice.
+/// meaning, because the escaped characters can occur only within its strings. All escaped
+/// characters are below U+10000, so four hexadecimal digits suffice.
 pub fn escaped_json(value: impl Display) -> impl Display {
     let escape: Escape = |character, output| write!(output, "\\u{:04x}", u32::from(character));
     fmt::from_fn(move |output| write!(EscapingWriter { output, escape }, "{value}"))

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 /// A point in time, such as a deadline. A length of time, such as a timeout, is a [`Duration`].
 ///
-/// It has the arithmetic of [`Instant`](std::time::Instant), but counts from the start of its
-/// clock. A simulation can therefore create any time, and a frame can carry one.
+/// It has the arithmetic of [`Instant`](std::time::Instant), but is stored as the time since its
+/// clock started. Unlike an `Instant`, any `Time` can therefore be created by a simulation, or be
+/// sent in a frame.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Time(Duration);
 

@@ -49,7 +49,7 @@ impl ConfigError {
     }
 }
 
-/// A place in a configuration, such as `config.json, server 3 (pid 7)`.
+/// Says where in a configuration a mistake is, such as `config.json, server 3 (pid 7)`.
 pub(super) struct ConfigLocation(String);
 
 impl ConfigLocation {
@@ -57,7 +57,8 @@ impl ConfigLocation {
         Self(path.display().to_string())
     }
 
-    /// Returns a placeholder name for a configuration that was not read from a file.
+    /// Returns the location "the configuration", which stands in for the file name of a
+    /// configuration that was not read from a file.
     pub(super) fn text() -> Self {
         Self("the configuration".to_owned())
     }

@@ -84,7 +84,8 @@ impl<'a> JsonField<'a> {
     }
 }
 
-/// Returns all fields of an object in their order, not yet parsed, or `None` for any other value.
+/// Returns the names and unparsed values of a JSON object's fields, in the order of the text.
+/// Returns `None` if `json` is not an object.
 fn entries(json: &RawValue) -> Option<Vec<(String, &RawValue)>> {
     serde_json::Deserializer::from_str(json.get()).deserialize_map(EntriesVisitor).ok()
 }

@@ -11,7 +11,7 @@ use crate::endpoint::{Endpoint, Host};
 pub(crate) const WANTED: &str = "an address of the server's machine with a port, such as \
                                  `10.0.0.1:4001`, `0.0.0.0:4001` or `*:4001`";
 
-/// Returns the address in the field, if the field is present.
+/// Parses a server's `listen` field. Returns `None` if the field is absent.
 pub(super) fn from_field(field: JsonField<'_>) -> Result<Option<SocketAddr>, ConfigError> {
     let Some(listen) = field.optional::<String>(WANTED)? else { return Ok(None) };
     match parse(&listen) {
@@ -33,7 +33,7 @@ pub fn parse(text: &str) -> Option<SocketAddr> {
     (address.port() != 0).then_some(address)
 }
 
-/// Returns where a server with this url listens.
+/// Returns where a server with this url listens if its field `listen` is not set.
 ///
 /// A host name does not say which addresses belong to the machine. On the machine itself, the name
 /// may resolve to 127.0.1.1 (Debian), to a router's address, or to an address that changes. A

@@ -10,8 +10,8 @@ const FIRST_UNPRIVILEGED_PORT: u16 = 1_024;
 
 /// Returns `count` different ports of `127.0.0.1` that are free, as far as the system knows.
 ///
-/// Keeps each port open until all are found, so that the system does not assign a port twice. If
-/// the process runs out of sockets, closes the open ones and continues.
+/// Keeps a listener open on each port until all ports are found, so that the system does not assign
+/// a port twice. If the process runs out of sockets, this closes those listeners and continues.
 pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
     let mut kept = Vec::new();
     let mut ports = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Which causes a diagnosis suggests, depending on the url and on whether the peer is heard.
+//! Tests which causes a diagnosis suggests, depending on the url and on whether the peer is heard.
 
 use rustix::io::Errno;
 

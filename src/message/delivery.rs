@@ -3,7 +3,8 @@
 /// Whether an envelope is a question, an answer, or neither.
 ///
 /// The role is one byte. An outgoing envelope uses bit 6 for a question, and bit 7 for an answer.
-/// The receiver moves the mark to bit 4 or 5, which leaves bits 6 and 7 zero.
+/// The receiver shifts these two bits down, so a received question has bit 4 set, a received answer
+/// has bit 5 set, and bits 6 and 7 are zero.
 ///
 /// Only bits 6 and 7 are sent. So if the application forwards a received question, the next server
 /// gets an ordinary message. That is intended, because no [`Asker`](crate::Asker) on the forwarding
@@ -15,7 +16,7 @@ pub(crate) struct EnvelopeRole(u8);
 
 impl EnvelopeRole {
     pub(crate) const MESSAGE: Self = Self(0);
-    /// An [`Asker`](crate::Asker) waits for the answer to this envelope.
+    /// Marks a question. An [`Asker`](crate::Asker) waits for the answer to it.
     pub(crate) const QUESTION: Self = Self(1 << 6);
     /// Marks an answer. It goes to the [`Asker`](crate::Asker) that asked, not into the inbox.
     pub(crate) const ANSWER: Self = Self(1 << 7);
@@ -48,7 +49,8 @@ impl EnvelopeRole {
         Self(self.to_wire())
     }
 
-    /// Returns the role that the receiver sees.
+    /// Converts the role of an outgoing envelope into the role that its receiver sees, by shifting
+    /// bits 6 and 7 to bits 4 and 5.
     #[inline]
     pub(crate) const fn received(self) -> Self {
         Self(self.0 >> Self::RECEIVED_SHIFT)
@@ -110,7 +112,8 @@ impl DeliveryOptions {
         self.has_any_of(Self::OR_RETURN)
     }
 
-    /// Returns whether any process of the peer may receive the envelope, and its loss is an error.
+    /// Returns whether the envelope has neither option. Any process of the peer may receive such an
+    /// ordinary envelope, and its loss is an error.
     pub(crate) const fn is_ordinary(self) -> bool {
         !self.is_for_one_process()
     }

@@ -21,7 +21,7 @@ use crate::message::Envelope;
 /// inbox would end once the current peers have finished. Beware that a closure which uses only
 /// `mailbox.inbox` does not capture the outbox, which may then be dropped elsewhere. So leave the
 /// mailbox in `main`, and read the inbox there, as the example of [`Drainer`](crate::Drainer) does.
-/// Further workers get clones.
+/// Give any further worker threads clones of the channels.
 ///
 /// Later versions may add fields. To take a mailbox apart, write
 /// `let Mailbox { outbox, inbox, .. } = mailbox`.
@@ -37,11 +37,11 @@ use crate::message::Envelope;
 /// heartbeat interval. A steadily slow reader may cause only shorter waits, and so no event.
 /// [`PeerStats::blocked`](crate::PeerStats::blocked) adds up all waits for a peer.
 ///
-/// By default, a peer that is away blocks an outbox for at most the
-/// [linger time](crate::OnOutage::Linger). Messages that exceed its window are then returned to the
-/// sender. If you read the returned messages [too slowly](crate::Event#unread-events), the outbox
-/// also blocks until you catch up. [`Builder::on_outage`](crate::Builder::on_outage) can change
-/// both waits.
+/// By default, a peer that is away blocks an outbox for at most the [linger
+/// time](crate::OnOutage::Linger). Messages that exceed its window are then returned to the sender.
+/// If you read the returned messages [too slowly](crate::Event#unread-events), the outbox also
+/// blocks until you catch up. [`Builder::on_outage`](crate::Builder::on_outage) can change both the
+/// wait for the peer and the wait for you.
 ///
 /// An outbox is bounded in messages, not in bytes, so a slow peer can fill the memory with large
 /// messages: see [`Builder::outbox_capacity`](crate::Builder::outbox_capacity).
@@ -64,8 +64,9 @@ use crate::message::Envelope;
 /// to read. Choose one of these solutions:
 ///
 /// - Answer with an [`Asker`](crate::Asker), and ask from a thread that does not read the inbox.
-/// - Send from another thread, and hand it the reader's messages through an unbounded channel.
-///   When you [stop](crate::Server#stopping-by-hand), let it read that channel to the end.
+/// - Leave all sending to a separate thread. The thread that reads the inbox passes its outgoing
+///   messages to the sending thread through an unbounded channel. When you
+///   [stop](crate::Server#stopping-by-hand), let the sending thread read that channel to the end.
 /// - Run a finite program as a [`Job`](crate::Job), whose inboxes grow to resolve a deadlock.
 ///
 /// A peer seems stuck if it is up, but has acknowledged nothing for 10 s while an outbox, `flush`
@@ -84,8 +85,8 @@ use crate::message::Envelope;
 /// - **Send large messages through [`outbox_to`](crate::Server::outbox_to),** even with
 ///   `or_return`. An outbox keeps its order, so heartbeats cannot pass a snapshot in the same one.
 /// - **Send ordinary messages through `outbox_to` too,** with `try_send` or in an arm of the
-///   `select!`. Keep those that do not fit in a queue. Always keep reading the inbox, and bound
-///   that queue by limiting every server's outstanding requests.
+///   `select!`. If a message does not fit into the outbox, keep it in a queue of your own. Always
+///   keep reading the inbox, and bound your queue by limiting every server's outstanding requests.
 /// - `answer` never blocks, but `ask` does. Use [`Asker::calls`](crate::Asker::calls), or broadcast
 ///   a request and note who responds, as `election` does.
 #[derive(Clone, Debug)]
@@ -96,7 +97,8 @@ pub struct Mailbox {
     pub outbox: Sender<Envelope>,
     /// Receives envelopes from the peers.
     ///
-    /// The inbox ends after its contents when you [drain](crate::Server::drain) or end the server.
+    /// When you [drain](crate::Server::drain) or end the server, the inbox ends: you can still read
+    /// the messages in it, and then the channel is disconnected.
     ///
     /// Once every outbox of this server is dropped and empty, the server waits for its peers. An
     /// [`Asker`](crate::Asker) counts as an outbox. The inbox ends as soon as each peer has
@@ -108,7 +110,8 @@ pub struct Mailbox {
     ///
     /// If you drop the inbox, the server notices only at its next attempt to deliver an envelope.
     /// The server then tells its peers. If the inbox holds a whole window of unread messages, the
-    /// server delays that attempt, for somewhat longer than your recent pauses between two reads.
+    /// server delays that attempt. The delay is somewhat longer than your recent pauses between two
+    /// reads.
     ///
     /// A drop can also go unnoticed. Suppose that large unread messages fill the inbox to twice the
     /// [window](crate::Builder::window) size. The server pauses delivery to bound its memory. If

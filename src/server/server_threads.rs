@@ -87,8 +87,8 @@ impl ServerThreads {
         wait::recv_timeout(&self.exit, timeout) == Err(RecvTimeoutError::Timeout)
     }
 
-    /// Waits until both threads end. Call this only once. In a forked child, which does not have
-    /// the threads, it returns at once with an error in `ThreadReports::input`.
+    /// Waits until both threads end. Call this only once. A forked child does not have the threads,
+    /// so there the call returns at once with an error in `ThreadReports::input`.
     pub(super) fn join(&mut self) -> thread::Result<ThreadReports> {
         match self.handles.take() {
             Some(handles) if self.are_in_this_process() => {

@@ -140,7 +140,8 @@ pub enum StartError {
     },
 }
 
-/// Names the owner of a key, for an error message. Returns an empty string if the owner is unknown.
+/// Returns the part of the `WrongSecretKey` message that names the server to which the key belongs.
+/// Returns an empty string if that server is unknown.
 ///
 /// The message must not claim that no server owns the key, because the configuration may be
 /// incomplete. For example, our Raft layer starts each server with a configuration that lists no

@@ -87,15 +87,17 @@ impl<K: Send + 'static> Caller<K> {
     /// arrives in the [`Results`], together with `key`.
     ///
     /// The callers of a server have at most 256 questions in flight to each peer, so that the peer
-    /// has space for their answers. Large answers to calls that have just timed out, or to this
-    /// server's previous process, can still take some of that space.
+    /// has space to queue their answers. The peer can still run out of that space, because large
+    /// answers that nobody waits for take some of it: answers to calls that have just timed out, or
+    /// to this server's previous process.
     ///
     /// Further questions wait, and their timeouts run meanwhile. The questions for one peer are
-    /// sent in the order in which their calls were started, even by different callers. Only
-    /// [`ask`](Asker::ask) overtakes them.
+    /// sent in the order in which their calls were started, even by different callers. Only a
+    /// question from [`ask`](Asker::ask) can overtake them.
     ///
     /// A call keeps its message until it ends, and its answer until you take the result. To limit
-    /// that memory, start the next call when you take a result.
+    /// that memory, keep a fixed number of calls open: start the next call only when you take a
+    /// result.
     ///
     /// The server's output thread enforces the timeouts, so a `tracing` subscriber that blocks
     /// delays them.
@@ -146,13 +148,16 @@ impl<K> fmt::Debug for Caller<K> {
 /// channel ends once the caller and its clones are dropped, and all their calls have ended.
 ///
 /// Dropping this value and its clones abandons the calls, unless you [`detach`](Self::detach) them.
-/// A question that has not left its outbox is then never sent, and `start` does nothing. A question
-/// that has already left may still run, and counts as in flight until it is answered or times out.
-/// The key of a call that ends at that very moment is dropped on a thread of the server, so its
-/// destructor must neither block nor panic.
+/// A question that has not left its outbox is then never sent, and `Caller::start` does nothing any
+/// more. A question that has already left may still run, and counts as in flight until it is
+/// answered or times out.
+///
+/// If a call ends just as you drop the results, its key is dropped on a thread of the server. So
+/// the destructor of a key must neither block nor panic.
 #[must_use = "dropping the results abandons the calls"]
 pub struct Results<K> {
-    /// This field comes first, so that the calls are abandoned before their channel is gone.
+    /// Fields are dropped in order. This one comes first, so that the calls are abandoned before
+    /// `receiver` is dropped.
     abandon_guard: Arc<AbandonOnDrop>,
     receiver: Receiver<KeyedResult<K>>,
     set: Weak<CallSet<K>>,
@@ -164,12 +169,12 @@ impl<K: Copy> Results<K> {
     ///
     /// Nothing limits the number of such calls, and each keeps its message. Suppose that you start
     /// 1,000 calls per second to a dead replica, each with 1 KiB and a timeout of 30 s. They hold
-    /// over 30 MB, and the replica gets that whole backlog when it returns. To avoid both,
-    /// [fail fast](Asker::fail_fast).
+    /// over 30 MB, and the replica gets that whole backlog when it returns. To avoid the memory use
+    /// and the backlog, [fail fast](Asker::fail_fast).
     ///
     /// The end of the server still ends the calls: neither [`shutdown`](crate::Server::shutdown)
-    /// nor [`finish`](crate::Server::finish) waits for them, so a slow replica can miss the last
-    /// ones.
+    /// nor [`finish`](crate::Server::finish) waits for them, so a slow replica may never get the
+    /// last questions.
     ///
     /// The keys must be `Copy`, because a thread of the server drops them, and cannot risk a
     /// destructor that blocks or panics.

@@ -10,8 +10,8 @@ use crate::sync::Mutex;
 /// The outbox accepts any number of answers while they total fewer bytes than this.
 const MIN_BYTES: usize = 64 << 20;
 
-/// How many refusals a full outbox still accepts, so that a call need not time out for lack of
-/// space. Each has at most 1 KiB.
+/// How many refusals a full outbox still accepts, so that the peer's call can fail at once instead
+/// of timing out. A refusal has at most 1 KiB.
 const SPARE_REFUSALS: usize = 1 << 16;
 
 /// Queues the answers to one peer. It wraps an unbounded channel, which allocates memory only for
@@ -19,7 +19,7 @@ const SPARE_REFUSALS: usize = 1 << 16;
 ///
 /// Sending an answer must not block, so a full outbox rejects the answer. The outbox is full once
 /// it holds at least `min_answers` answers and at least `MIN_BYTES` bytes. The second condition
-/// leaves room for a burst of small answers, as when many of the peer's threads ask at once.
+/// allows for a burst of small answers, as when many of the peer's threads ask at once.
 #[derive(Debug)]
 pub(crate) struct AnswerOutbox {
     channel: Sender<Envelope>,
@@ -67,8 +67,9 @@ impl AnswerOutbox {
             return Err(TrySendError::Full(answer));
         }
         if has_many {
-            // Beyond `min_answers`, only the byte limit bounds the memory, and it counts the
-            // answer's own length. So copy a small answer, which may be a slice of a large batch.
+            // Beyond `min_answers`, only `MIN_BYTES` bounds the memory, and that limit counts just
+            // the answer's own length. But a small answer may be a slice of a received batch, and
+            // would keep the whole batch in memory. So copy it.
             answer.msg = copy_if_small(&answer.msg);
         }
         let size = size_of::<Envelope>() + answer.msg.len();

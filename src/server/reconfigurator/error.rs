@@ -5,9 +5,9 @@ use thiserror::Error;
 use crate::id::{Pid, list};
 use crate::server::StartError;
 
-/// The advice in error messages about a change that keeps old and new processes from talking to
-/// each other. A rolling restart would lose messages. So would stopping all servers while messages
-/// are still in flight.
+/// The advice for a change after which old and new processes cannot talk to each other, such as a
+/// new cluster name. A rolling restart would lose messages. Stopping all servers while messages are
+/// still in flight would lose some too.
 const RESTART_ALL: &str =
     "stop the traffic and wait until it has arrived, stop all servers, and only then start them";
 
@@ -44,9 +44,9 @@ pub enum ReconfigureError {
         /// Where the server would [listen](crate::Config::listen) with the new configuration.
         listed: String,
     },
-    /// The field `listen` was added or removed. The server would listen where it does now, but
-    /// would treat [public addresses](crate::Rejection::PublicAddress) differently, which needs a
-    /// restart.
+    /// The field `listen` was added or removed. The server would still listen on the same address,
+    /// but the field also decides whether it accepts connections from [public
+    /// addresses](crate::Rejection::PublicAddress). Changing that needs a restart.
     #[error("{}: restart server {pid} to apply that", other_filter(*.refuses_public))]
     #[non_exhaustive]
     OtherFilter {
