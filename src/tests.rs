@@ -1,5 +1,5 @@
-//! The tests that span several modules, and what the unit tests share. None of this is part of the
-//! library. The module `testing`, in contrast, is public, and serves the tests of applications.
+//! Tests that span several modules, and helpers that the unit tests share. None of this is part of
+//! the library. The module `testing`, in contrast, is public, and serves the tests of applications.
 
 pub(crate) mod fixtures;
 mod model;

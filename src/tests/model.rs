@@ -12,10 +12,10 @@
 //!
 //! Each step is one turn of one thread, run by the production code:
 //! [`OutputThread::turn`](crate::threads::output::OutputThread) or
-//! [`Input::turn`](crate::threads::input::Input). The channels are real, and the memory transport
-//! carries the frames. Because threads can neither be copied nor compared, a state holds their data
-//! and the contents of the channels as values ([`server`]). For each step, the threads are built
-//! from these values, run one turn, and are converted back.
+//! [`InputThread::turn`](crate::threads::input::InputThread). The channels are real, and the memory
+//! transport carries the frames. Because threads can neither be copied nor compared, a state holds
+//! their data and the contents of the channels as values ([`server`]). For each step, the threads
+//! are built from these values, run one turn, and are converted back.
 
 mod audit;
 mod cache;
@@ -92,7 +92,8 @@ impl Search {
     }
 }
 
-/// Returns a delivery of each frame that is in flight to a server.
+/// Returns one action for each frame that is in flight to the server `to`. The action delivers that
+/// frame.
 fn deliveries(to: Side, state: &State, after: Duration) -> Vec<Action> {
     let frames = state.in_flight[to.other()].iter().cloned();
     frames.map(|frame| Action::Run(Turn::Deliver(frame), after)).collect()
@@ -152,7 +153,7 @@ impl Model for Search {
     }
 }
 
-/// Searches a whole scope, and prints its size.
+/// Checks the properties in every state that `scope` allows, and prints the number of states.
 fn check(scope: Scope) {
     let cache = Cache::default();
     let restarted = Side::BOTH.map(|side| cache.intern(Server::start(side, process(2), &scope)));
@@ -203,8 +204,8 @@ fn link_keeps_its_promises_under_each_fault() {
     check(revoking());
 }
 
-/// Leaves out the scope with a removal, because a leap multiplies the number of states by about
-/// ten, which is too many for that scope. The simulation covers removals together with leaps.
+/// This test leaves out the `revoking` scope, because a leap multiplies the number of states by
+/// about ten, which is too many for that scope. The simulation covers removals together with leaps.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn link_keeps_its_promises_while_it_leaps() {

@@ -27,7 +27,7 @@ pub(super) struct Audit {
 }
 
 impl Audit {
-    /// Records the `violation` unless the guarantee `holds`.
+    /// Records `violation` if `holds` is `false`.
     pub(super) fn require(&mut self, holds: bool, violation: &'static str) {
         if !holds {
             self.violation = Some(violation);
@@ -72,9 +72,9 @@ impl Audit {
         self.require(unacknowledged == 0 || may_give_up, "gave up on a peer that is up");
     }
 
-    /// Checks that the envelopes that became acknowledged in a turn of the sender were delivered to
-    /// the receiver's current process. Call this only if all acknowledgements of the turn came from
-    /// that process, and before [`observe`](Self::observe).
+    /// Checks that the receiver's current process has received each envelope that became
+    /// acknowledged in a turn of the sender. Call this before [`observe`](Self::observe), and only
+    /// if all acknowledgements in that turn came from the receiver's current process.
     pub(super) fn check_acknowledged_by_current_receiver(&mut self, effects: &Effects) {
         let Some(unacknowledged) = effects.unacknowledged else { return };
         let limit = self.acknowledged.max(self.expected[self.sender]);

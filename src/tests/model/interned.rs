@@ -1,4 +1,4 @@
-//! Values that share their memory with all equal ones.
+//! Interns values: equal values are stored once, and are then compared and hashed by their address.
 
 use std::collections::HashSet;
 use std::hash::{Hash, Hasher};

@@ -1,5 +1,5 @@
-//! Checks liveness: each state recovers once the network works. A thread runs only when its wait
-//! ends, so a lost wake-up fails the check.
+//! Checks liveness: from each state, the servers must recover once the network works. A thread runs
+//! only when its wait ends, so a lost wake-up fails the check.
 
 use std::time::Duration;
 
@@ -22,9 +22,9 @@ const FOREVER: Duration = Duration::from_secs(1_000);
 /// More turns than this count as a livelock.
 const MAX_TURNS: usize = 1_000;
 
-/// Whether a state recovers. All frames in the network are lost, and from then on the network
-/// works. Within a few heartbeats, every envelope must be delivered and acknowledged. Then both
-/// servers must shut down in order.
+/// Returns whether the servers recover from this state. The check drops all frames in flight, and
+/// then lets the network work without faults. Within a few heartbeats, every envelope must be
+/// delivered and acknowledged. Then both servers must shut down in order.
 pub(super) fn recovers(servers: &[Interned<Server>; 2], audit: &Audit, scope: &Scope) -> bool {
     let scope = Scope { linger: FOREVER, ..*scope };
     let servers = servers.each_ref().map(|server| &**server);
@@ -37,7 +37,8 @@ pub(super) fn recovers(servers: &[Interned<Server>; 2], audit: &Audit, scope: &S
         saw_goodbye: servers.map(saw_goodbye),
         turns: 0,
     };
-    // A late frame can make the receiver accept a dead process for the peer timeout.
+    // A late frame from a dead process of the sender can make the receiver take that process for
+    // the current one. The mistake can last for the peer timeout.
     let delay = if scope.faults == Faults::LateFrame { PEER_TIMEOUT } else { Duration::ZERO };
     let has_recovered = |it: &Recovery| it.audit.is_complete() && it.is_connected();
     if !recovery.reaches(has_recovered, delay + HEARTBEAT * 4) {
@@ -82,8 +83,8 @@ impl Recovery {
         for server in &mut self.servers {
             server.outbox = None;
         }
-        // If the sender is only stopping, the receiver would wait for it to restart. So drop the
-        // receiver too.
+        // If the sender is shutting down without having finished, the receiver would wait for it to
+        // restart. So drop the receiver too.
         if self
             .running()
             .any(|output| output.ending().map(Ending::phase) == Some(ServerPhase::ShuttingDown))

@@ -14,21 +14,23 @@ pub(super) const PEER_TIMEOUT: Duration = LinkLimits::TEST.peer_timeout;
 /// The time after which a server replaces a connection on which the peer has confirmed nothing.
 pub(super) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The scope of a search.
+/// The bounds of a search, and the faults that it explores.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scope {
     /// How many envelopes each process of the sender accepts.
     pub(super) envelopes: u64,
-    /// How many frames the network holds: first those of the sender, then those of the receiver.
+    /// How many frames the network holds in each direction. The first number is for the sender's
+    /// frames, and the second for the receiver's.
     pub(super) frames: [usize; 2],
     /// The highest retransmission epoch.
     pub(super) epochs: u32,
     /// The largest frame, in bytes.
     pub(super) max_frame: usize,
-    /// How many statuses can wait for the output thread.
+    /// The capacity of the feedback channel, which carries each `PeerStatus` to the output thread.
     pub(super) feedback: usize,
     pub(super) linger: Duration,
-    /// Whether the receiver's application reads at once. Otherwise it reads at any time.
+    /// Whether the receiver's application reads each envelope as soon as it enters the inbox.
+    /// Otherwise reading is a step of its own, which can happen at any later time.
     pub(super) reads_at_once: bool,
     /// The server whose link may leap (skip sequence numbers) once, if any. `Action::Tick` triggers
     /// the leap by advancing the clock of that server's peer.

@@ -19,10 +19,11 @@ pub(super) struct State {
     pub(super) servers: [Interned<Server>; 2],
     /// The frames of each server that the network may deliver, oldest first.
     pub(super) in_flight: [VecDeque<Interned<Frame>>; 2],
-    /// For each server, whether its one fault already happened.
+    /// For each server, whether it has suffered a fault. A server suffers at most one.
     pub(super) faulted: [bool; 2],
-    /// Whether the sender learned in the last step that an envelope which was reported as arrived
-    /// is missing again, although the receiver has not restarted.
+    /// Whether the last step has revoked an arrival: the receiver had reported an envelope as
+    /// arrived, and the sender has now learned that the same process of the receiver no longer has
+    /// it.
     pub(super) has_revoked: bool,
     pub(super) audit: Audit,
 }

@@ -21,7 +21,7 @@ use crate::transport::memory::{ArrivalSender, Departures, NetworkRequest};
 
 /// The threads of a server, and the channel ends that the application and the network hold.
 pub(super) struct Threads {
-    /// `None` after the thread ends. The same applies to `input`.
+    /// The output thread, or `None` once it has ended. `input` is the same for the input thread.
     pub(super) output: Option<OutputThread>,
     pub(super) input: Option<InputThread>,
     pub(super) outbox: Option<Sender<Envelope>>,
@@ -56,14 +56,16 @@ pub(super) struct Effects {
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) ending: Option<Ending>,
-    /// Whether the peer had restarted, and had not heard the server yet.
+    /// Whether the peer had restarted or started late, and had not yet confirmed that it hears this
+    /// server.
     pub(super) is_peer_unreached_since_start: bool,
     pub(super) undelivered: u64,
     pub(super) losses: Vec<Loss>,
 }
 
 impl Threads {
-    /// Builds threads that are both due at `now`. The `statuses` wait for the output thread.
+    /// Builds the two threads of a server, both due at `now`. The feedback channel to the output
+    /// thread starts out with `statuses` in it.
     pub(super) fn new(
         side: Side,
         incarnation: IncarnationNumber,

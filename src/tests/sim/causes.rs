@@ -24,7 +24,8 @@ const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
 const ONE_TO_TWO: NetworkRoute = NetworkRoute { from: ONE, to: TWO };
 
-/// The longest time for which a server keeps a connection that confirms nothing, and a bit more.
+/// A little more than the time after which a server replaces a connection on which the peer
+/// confirms nothing.
 const SILENT_CONNECTION: Duration = PEER_TIMEOUT.saturating_mul(3);
 
 /// Why server 1 cannot talk to server 2.
@@ -53,7 +54,7 @@ const TROUBLES: [Trouble; 9] = [
     Trouble::WrongUrl(Url::OwnAddress),
 ];
 
-/// The troubles with which server 1 still hears server 2.
+/// The kinds of `Trouble` during which server 1 still hears server 2.
 const ONE_WAY: [Trouble; 4] = [
     Trouble::Drops,
     Trouble::Rejects,
@@ -123,7 +124,8 @@ impl Trouble {
         }
     }
 
-    /// Returns the words with which server 2 must explain the absence of server 1, if it can.
+    /// Returns a phrase that server 2's diagnosis of server 1 must contain. Returns `None` if the
+    /// test requires no such diagnosis for this `Trouble`.
     fn cause_at_server_two(self) -> Option<&'static str> {
         match self {
             Self::Restarted(Mistake::ClusterName) => Some("another cluster name"),
@@ -155,7 +157,7 @@ fn diagnose(world: &World, pid: Pid, peer: Pid) -> Option<String> {
     Some(diagnosis.to_string())
 }
 
-/// Begins the trouble, and checks the diagnoses of both servers repeatedly while it lasts.
+/// Begins `trouble`, and checks the diagnoses of both servers repeatedly while it lasts.
 fn suffer(world: &mut World, trouble: Trouble) {
     trouble.begin(world);
     world.run_for(SILENT_CONNECTION);
@@ -218,7 +220,8 @@ fn each_trouble_is_named_although_a_stranger_uses_a_pid() {
     });
 }
 
-/// The suspension of server 1 may begin before that server has noticed the trouble, or long after.
+/// Server 1 is suspended either before it has noticed the `Trouble`, or long after. In both cases,
+/// its diagnosis must name the cause once it has resumed.
 #[test]
 fn a_suspension_erases_no_cause() {
     with_quiet_servers(|world| {
@@ -278,8 +281,8 @@ fn a_peer_that_never_answered_and_gave_up_is_explained_until_its_url_changes() {
     });
 }
 
-/// The early diagnosis matters because `ask` reads it as soon as the first frame of the new process
-/// has arrived.
+/// The diagnosis must be right even just after the new process has started, because `ask` reads it
+/// as soon as the first frame of that process has arrived.
 #[test]
 fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
     fn start_unreachable(world: &mut World, expected: &str) {

@@ -7,7 +7,7 @@ use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::plan::Plan;
 use crate::time::Time;
 
-/// The parts of the world that a process uses.
+/// The parts of the `World` that a process borrows while it runs.
 pub(super) struct Context<'a> {
     pub(super) now: Time,
     pub(super) healed: bool,

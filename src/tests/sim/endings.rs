@@ -1,6 +1,7 @@
 //! Tests that an ending waits for a peer no longer than it should.
 //!
-//! Each process checks for itself that it does not give up too early.
+//! The opposite mistake, giving up too early, is checked in every simulation by
+//! `process/promises.rs`.
 
 use std::panic::RefUnwindSafe;
 
@@ -81,7 +82,8 @@ fn finish_waits_for_questions_and_or_return_only_until_the_peer_is_stuck() {
         assert!(world.audit.pending(id, TWO) > 0, "the peer is not stuck");
 
         end(world, ONE, Ending::Finish);
-        // An inbox that is full by bytes still takes an envelope now and then, which is progress.
+        // Allow twice the linger time. An inbox that has reached its byte limit still accepts an
+        // envelope now and then, and that counts as progress.
         world.expect_within(LINGER * 2, |world| has_ended(world, ONE));
         let losses = &world.audit.endings.ended[&id].losses;
         assert!(!losses.iter().any(|loss| matches!(loss, Loss::Unacknowledged { .. })));
@@ -237,9 +239,9 @@ fn a_stopped_peer_that_is_removed_and_added_again_gets_the_linger_time_only_once
     });
 }
 
-/// Server 2 adds server 1 again, but server 1 rejects the frames that say so, because it has
-/// removed server 2 meanwhile. Server 1 then adds server 2, and begins to end before the next frame
-/// arrives.
+/// Server 2 removes server 1 and later adds it again. Server 1 rejects the frames that announce
+/// this, because it has meanwhile removed server 2. Server 1 then adds server 2 again, and begins
+/// to end before the next frame of server 2 arrives.
 #[test]
 fn servers_that_have_removed_and_added_each_other_deliver_again() {
     run_seeds(seeds() / 5, |seed| {

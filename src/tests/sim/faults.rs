@@ -8,7 +8,7 @@ pub(super) enum Fault {
     Partition,
     /// One server is cut off from all others.
     Isolate,
-    /// One direction delivers nothing for a while, and then everything.
+    /// One direction holds back all frames for a while, and then delivers them.
     Stall,
     /// The connections between two servers break. Some or all frames in flight are lost.
     Reset,
@@ -48,7 +48,8 @@ pub(super) enum Fault {
     Misconfigure,
     /// A server of another cluster sends heartbeats for a while, with a pid of this cluster.
     Stranger,
-    /// The server ends in any way while a peer holds it up, and is suspended during that wait.
+    /// The server begins any kind of ending, has to wait for a peer, and is suspended during that
+    /// wait.
     SuspendedEnding,
     /// For a while, each process of a server fails soon after its start, and is slow to exit,
     /// because it cannot reach a peer.

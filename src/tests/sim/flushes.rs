@@ -1,4 +1,5 @@
-//! Tests when a flush returns. Each process checks for itself that the result is true.
+//! Tests how soon a flush returns. `process/flushing.rs` checks that the result of each flush is
+//! correct.
 
 use std::assert_matches;
 use std::panic::RefUnwindSafe;
@@ -26,8 +27,9 @@ const THREE: Pid = Pid::new(3);
 /// The longest transit time of a frame.
 const DELAY: Duration = Duration::from_millis(1);
 
-/// The time for a frame in each direction, and for the threads to wake. It is less than half of the
-/// time for which an acknowledgement is usually delayed.
+/// The time that a frame and its acknowledgement need, including the time for the threads to wake.
+/// It is less than half of the usual delay of an acknowledgement, so only an immediate
+/// acknowledgement arrives this fast.
 const ROUND_TRIP: Duration = Duration::from_micros(4_500);
 
 const INBOX: usize = 4;
@@ -36,7 +38,8 @@ const WINDOW: usize = 2_000;
 /// The length of each message, in bytes. A batch holds more such messages than an inbox.
 const LENGTH: usize = 20;
 
-/// Three servers that return no message, even in an outage.
+/// Returns a plan with three servers that never give a message back to its sender, even in an
+/// outage.
 fn plan(plan: Plan, rng: &mut Rng) -> Plan {
     Plan {
         servers: 3,
@@ -102,7 +105,8 @@ fn a_flush_takes_one_round_trip() {
     });
 }
 
-/// Suspends server 3, and sends it more than its window holds.
+/// Blocks the outbox of server 1 for `time`, by suspending server 3 and sending it more than its
+/// window holds.
 fn block_outbox_for(world: &mut World, time: Duration) {
     let now = world.now;
     world.process(THREE).suspend(now + time, now);

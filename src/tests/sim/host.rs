@@ -1,4 +1,5 @@
-//! A server for tests that need no [`World`](super::world::World), or that its audit would reject.
+//! A minimal server for tests that do not need a [`World`](super::world::World), or whose scenario
+//! would fail the audit of a `World`.
 
 use crossbeam_channel::unbounded;
 

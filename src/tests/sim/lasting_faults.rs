@@ -27,7 +27,7 @@ const INBOX_CAPACITY: usize = 4;
 /// The timeout of a drain. It exceeds all other limits, so it cannot hide a wait that is too long.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(13);
 
-/// The time that frames and threads need.
+/// A margin on top of each limit, for frames to travel and threads to wake.
 const SLACK: Duration = Duration::from_millis(500);
 
 /// What is wrong with a peer.
@@ -48,7 +48,7 @@ enum Trouble {
     ShortLived,
 }
 
-/// What server 1 broadcasts, in one batch, once the trouble has begun.
+/// The messages that server 1 broadcasts, in one batch, once the `Trouble` of its peers has begun.
 #[derive(Clone, Copy, Debug)]
 struct Traffic {
     ordinary: usize,
@@ -143,7 +143,8 @@ impl Trouble {
         }
     }
 
-    /// Runs until server 1 has ended, for this long at most.
+    /// Runs until server 1 has ended, but for at most `time`. Peers that keep failing are restarted
+    /// meanwhile.
     fn go_on_for(self, world: &mut World, time: Duration) {
         let deadline = world.now + time;
         for peer in peers(world).into_iter().cycle() {
@@ -163,7 +164,8 @@ impl Trouble {
         if self == Self::ShortLived {
             world.run_for(HEARTBEAT / 5);
         } else if world.rng.bool() {
-            // A message for peers that are away makes the process take seconds to end.
+            // Leave a message for peers that are away. The process waits for them, and so takes
+            // seconds to exit.
             world.send(peer, message());
         }
         let ending = pick(&mut world.rng, &[Ending::Drop, Ending::Panic]);

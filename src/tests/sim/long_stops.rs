@@ -1,6 +1,9 @@
-//! Tests the default stop of a service, which gives up only on what is broken.
+//! Tests the default stop of a service, which has no fixed timeout. It keeps waiting unless it has
+//! evidence that something is broken, such as a dead peer. `service/watchdog.rs` has a table of the
+//! time limits.
 //!
-//! Server 2 stops. The tests of the watchdog itself cover failures and the saving of the state.
+//! In these tests, server 2 is the service that stops. The watchdog's own unit tests cover a
+//! service that has failed, and one that saves its state during the stop.
 
 use std::assert_matches;
 use std::time::Duration;
@@ -19,14 +22,14 @@ use crate::service::watchdog::GiveUpCause;
 use crate::tests::fixtures::ms;
 use crate::threads::stop::ending::Ending;
 
-/// Longer than any of the stop's timeouts.
+/// A time that is longer than any timeout of the default stop.
 const LONG: Duration = Duration::from_secs(100);
 
 const THREE_IS_STOPPING: GiveUpCause = GiveUpCause::StoppingPeer(THREE);
 const THREE_IS_AWAY: GiveUpCause = GiveUpCause::AwayPeer(THREE);
 
-/// Returns three servers with small inboxes and windows. Server 2 has begun to stop with these
-/// tasks.
+/// Returns three servers with small inboxes and windows. Server 2 has just begun its default stop,
+/// and its inbox holds `tasks` unread messages.
 fn stop_with_tasks(tasks: usize) -> Site {
     let mut site = Site::with_options(3, |options| {
         options.inbox_capacity = if options.own == TWO { 10 } else { 1 };
@@ -61,7 +64,8 @@ fn restart(site: &mut Site, pid: Pid, downtime: Duration, mut programs: impl FnM
     site.start(pid);
 }
 
-/// Checks that the stop gives up for this cause, after about this time.
+/// Runs `programs` until server 2 has ended. Checks that its stop has given up because of `cause`,
+/// about `time` from now.
 #[track_caller]
 fn assert_gives_up(
     site: &mut Site,
@@ -77,7 +81,8 @@ fn assert_gives_up(
     assert!(conclusion.error.is_some());
 }
 
-/// Ends the application, and checks that the stop loses nothing. Returns how long that takes.
+/// Lets server 2 read its inbox and shut down, and runs `programs` until it has ended. Checks that
+/// the stop reports no error, and returns how long the shutdown took.
 #[track_caller]
 fn assert_succeeds(site: &mut Site, programs: impl FnMut(&mut Site)) -> Duration {
     let began = site.now;
@@ -149,7 +154,8 @@ fn a_peer_that_holds_up_an_outbox_gets_a_minute_from_its_own_drain() {
     }
 }
 
-/// Server 3 takes long to exit, because server 1 does not read.
+/// Server 3 stays in its shutdown for a long time, because server 1 does not read its last message.
+/// Meanwhile, server 2 waits to deliver a message to server 3.
 #[test]
 fn a_peer_that_shuts_down_without_a_drain_gets_a_minute_too() {
     let site = &mut Site::with_options(3, |options| {
@@ -166,7 +172,8 @@ fn a_peer_that_shuts_down_without_a_drain_gets_a_minute_too() {
     assert_gives_up(site, THREE_IS_STOPPING, SLOW_PEER_TIMEOUT, |_| {});
 }
 
-/// Each of the two servers waits to send to the other, which no longer takes anything.
+/// Servers 2 and 3 both stop, and each has messages for the other. Neither can deliver them,
+/// because a draining server accepts no new messages.
 #[test]
 fn two_stops_that_block_each_other_both_end_after_a_minute() {
     let site = &mut stop_with_tasks(1);
@@ -204,7 +211,8 @@ fn a_peer_that_restarts_after_a_long_drain_has_not_used_up_its_eight_seconds() {
     assert_succeeds(site, |site| drop(site.read(THREE, 1)));
 }
 
-/// Server 1 fills the inbox of the new process, before server 2 reaches it.
+/// Server 3 restarts, and server 1 fills the inbox of the new process before the messages of server
+/// 2 arrive. The new process then reads nothing for half a minute, and the stop must keep waiting.
 #[test]
 fn the_next_process_of_a_peer_may_pause_too() {
     let site = &mut stop_with_tasks(1);
@@ -278,7 +286,8 @@ fn a_peer_that_has_come_back_gets_calls_again() {
     assert_succeeds(site, |_| {});
 }
 
-/// Server 1 is dead, and the calls to it have long given up.
+/// Server 1 is dead, and a call to it has used up the two seconds for that peer. This must not
+/// shorten the wait for server 3, which gets two seconds in each of its restarts.
 #[test]
 fn calls_wait_two_seconds_in_each_absence_of_each_peer() {
     let site = &mut stop_with_tasks(10);
@@ -449,7 +458,8 @@ fn last_messages_that_may_be_lost_get_eight_seconds() {
     assert_eq!(site.causes[&TWO], GiveUpCause::Goodbyes);
 }
 
-/// Each process of server 3 acknowledges some fragments, and the next one replaces it at once.
+/// Server 3 is killed and restarted once per second. Each of its processes receives some fragments
+/// of the large message, but never all of them.
 #[test]
 fn a_crash_loop_that_never_takes_the_last_message_gets_eight_seconds() {
     let site = &mut Site::new(3);
@@ -465,7 +475,9 @@ fn a_crash_loop_that_never_takes_the_last_message_gets_eight_seconds() {
     });
 }
 
-/// Server 3 sends a result for each task, in the loop that reads.
+/// Server 3 reads tasks from server 2, and sends a result for each in the same loop. Server 2 is
+/// stopping and accepts no results, so the outbox of server 3 fills up, and server 3 stops reading.
+/// The two servers then wait for each other, and server 3 must not give up any result.
 #[test]
 fn a_cycle_with_full_windows_holds_the_stop_and_costs_the_running_peer_nothing() {
     let site = &mut Site::with_options(3, |options| {

@@ -12,7 +12,7 @@ use crate::threads::calls::refusal::{self, AnswerKind};
 pub(super) const UNKNOWN_PID: Pid = Pid::new(99);
 
 /// Identifies an envelope by the process that wrote it, and by its number among all envelopes of
-/// this process.
+/// that process. Every simulated message begins with its `Record`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Record {
     pub(super) writer: u64,
@@ -47,8 +47,9 @@ impl Record {
     }
 }
 
-/// Identifies a question by the asking process, and by its number among the questions of this
-/// process. The `msg_id` is a different number, which the next process of the server uses again.
+/// Identifies a question by the asking process, and by its number among the questions of that
+/// process. The envelope's `msg_id` cannot serve this purpose, because the next process of the
+/// server uses the same ids again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct QuestionId {
     pub(super) asker: u64,
@@ -60,7 +61,7 @@ impl QuestionId {
     /// record.
     pub(super) const LEN: usize = 2 * Record::LEN;
 
-    /// Reads the id of the question that the envelope is or answers.
+    /// Reads the id from a question, or from an answer to that question.
     pub(super) fn of(envelope: &Envelope) -> Self {
         Self::in_msg(&envelope.msg)
     }
@@ -117,12 +118,12 @@ pub(super) fn is_decline(answer: &Envelope) -> bool {
 /// The delivery options of an envelope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Mode {
-    /// It waits for space, and any process of the peer may receive it.
+    /// The envelope waits for space, and any process of the peer may receive it.
     #[default]
     Plain,
-    /// It returns instead of waiting.
+    /// The envelope is returned to its sender instead of waiting.
     OrReturn,
-    /// Only this process may receive it.
+    /// Only this process of the peer may receive the envelope.
     ForIncarnation(Incarnation),
 }
 
@@ -136,8 +137,8 @@ impl Mode {
     }
 }
 
-/// Draws an envelope of a server. A few exceed `max_message`, the limit of the sender. A few are
-/// for an unknown pid.
+/// Returns a random envelope for the server `own` to send. A few envelopes exceed `max_message`,
+/// the sender's own limit, and a few are addressed to an unknown pid.
 pub(super) fn draw(
     rng: &mut Rng,
     record: Record,
@@ -193,12 +194,14 @@ pub(super) fn renumbered(mut envelope: Envelope, record: Record) -> Envelope {
     envelope.with_id(if counts { record.serial as i64 } else { 0 })
 }
 
-/// Drops a message, and returns how many bytes that really frees: the whole buffer if the message
-/// was its last slice, and otherwise none.
+/// Drops a message, and returns how many bytes of memory that frees. A message is a slice of a
+/// buffer. Dropping the last remaining slice frees the whole buffer, and dropping any other frees
+/// nothing.
 pub(super) fn free(msg: Bytes) -> usize {
     let Ok(mut buffer) = msg.try_into_mut() else { return 0 };
     buffer.clear();
-    // The capacity leaves out the bytes before the slice, until they are reclaimed.
+    // `capacity` does not count the part of the buffer before the slice, until `try_reclaim` has
+    // recovered that part.
     let rest = buffer.capacity();
     if buffer.try_reclaim(rest + 1) { buffer.capacity() } else { rest }
 }

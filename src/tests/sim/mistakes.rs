@@ -11,7 +11,7 @@ use crate::time::Time;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mistake {
     ClusterName,
-    /// The peers do not list its key, so each handshake with it fails.
+    /// The peers do not list the key of the process, so each handshake with the process fails.
     Key,
 }
 
@@ -33,7 +33,8 @@ pub(super) struct Stranger {
 }
 
 impl Stranger {
-    /// Creates a stranger that runs as `from`, and takes the victim for its peer `to`.
+    /// Creates a stranger that uses the pid `from`, and believes that its peer `to` runs at the
+    /// address of `victim`.
     pub(super) fn new(
         id: ProcessId,
         [from, to]: [Pid; 2],

@@ -16,7 +16,7 @@ use crate::transport::memory::network::{
 };
 use crate::transport::memory::{ArrivalSender, ConnectionOwner};
 
-/// The longest time between two attempts to connect to a server that does not listen.
+/// The longest backoff between two attempts to connect to a server that does not listen.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct SimNetwork {
@@ -27,9 +27,9 @@ pub(super) struct SimNetwork {
     pub(super) heartbeats: BTreeMap<NetworkRoute, u64>,
     /// Whether a server or a stranger has ever had a wrong configuration.
     pub(super) has_had_mistakes: bool,
-    /// When the last frame arrived.
+    /// When the last frame arrived on each route.
     arrivals: BTreeMap<NetworkRoute, Time>,
-    /// The last period without a server at each address.
+    /// For each pid, the most recent period in which no process listened at its address.
     outages: BTreeMap<Pid, Outage>,
     /// The servers that listen, each with the mistake in its configuration, if any.
     listeners: BTreeMap<Pid, Option<Mistake>>,
@@ -99,7 +99,7 @@ impl SimNetwork {
         self.network.connect(id, now);
     }
 
-    /// Returns what an attempt to connect would meet now.
+    /// Returns the result that an attempt to connect over `route` would have now.
     pub(super) fn answer(&mut self, route: NetworkRoute, now: Time) -> Answer {
         let faults = &self.network.line(route).faults;
         match self.listeners.get(&route.to) {
@@ -139,7 +139,8 @@ impl SimNetwork {
     fn begin_outage(&mut self, pid: Pid, now: Time) {
         let since = match self.outages.get(&pid) {
             Some(&Outage { since, until: None }) => since,
-            // If a process listened for less than `RETRY`, its peers may not have noticed it.
+            // If a process listened for less than `RETRY`, its peers may not have noticed it. So
+            // the previous outage counts as continuing.
             Some(&Outage { since, until: Some(until) }) if now - until <= RETRY => since,
             _ => now,
         };

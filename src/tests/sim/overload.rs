@@ -1,9 +1,9 @@
 //! Tests how long messages, calls and events wait beside traffic that overloads a reader or a line.
 //!
-//! The servers of a [`World`](super::world::World) have tiny windows and an audit of each step, so
-//! their congestion windows are rarely the limit, and their runs are short. The servers here have
-//! the real limits, and run for longer than a [`PROBE_INTERVAL`]. Their traffic never ends, and
-//! their slow readers stay slow.
+//! The servers of a [`World`](super::world::World) have tiny send windows, so their congestion
+//! windows are rarely the limit. Their runs are also short, because each step is audited. The
+//! servers here have the real limits, and run for longer than a [`PROBE_INTERVAL`]. Their traffic
+//! never ends, and their slow readers stay slow.
 //!
 //! These tests measure waits instead of checking the guarantees, and have no restarts or changes of
 //! the cluster. They check that:
@@ -36,7 +36,8 @@ use crate::message::MIN_SINGLE;
 use crate::tests::fixtures::ms;
 use crate::transport::memory::network::NetworkRoute;
 
-/// How often congestion control shrinks its window, to measure the delay of the empty line.
+/// The time between two *probes*. In a probe, congestion control shrinks its window in order to
+/// measure the delay of the empty line.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
 const MIN_FRAME: usize = FrameSizes::DEFAULT.min;
@@ -44,14 +45,15 @@ const MIN_FRAME: usize = FrameSizes::DEFAULT.min;
 /// The largest payload of a flood, in bytes.
 const MAX_BATCH: usize = 2 * MIN_SINGLE;
 
-/// Calls with small answers.
+/// The channel for calls that have small answers.
 const CALLS: Channel = Channel::Asker { answer: 16 };
 
 fn draw_line(rng: &mut Rng) -> Line {
     Line::new(pick(rng, &[2, 10, 50]), ms(pick(rng, &[2, 10, 40])))
 }
 
-/// Draws traffic to server 2. Server 1 has at least one flood and one light flow, in any streams.
+/// Returns a random mix of traffic to server 2. Server 1 sends at least one flood and one light
+/// flow, in randomly chosen streams.
 fn draw_traffic(line: Line, rng: &mut Rng) -> Vec<Traffic> {
     // Scale the small messages with the line's rate. Smaller ones would only slow the test down.
     let small = line.bytes_per_second() as usize / 2_000;

@@ -1,4 +1,4 @@
-//! Tests finite programs: each delivers everything, or some server says that it did not.
+//! Tests finite programs: either every message is delivered, or some server reports a loss.
 //!
 //! Each process checks that its own report names every message that it did not deliver, and every
 //! peer whose messages it did not all receive. In addition, the tests here check that all programs
@@ -20,7 +20,7 @@ use crate::tests::sim::audit::endings::Ended;
 use crate::threads::stop::ending::Ending;
 use crate::transport::memory::network::NetworkRoute;
 
-/// The most messages that a program sends of its own.
+/// The most messages that a program creates. Messages that it only passes on do not count.
 const MAX_MESSAGES: usize = 12;
 
 /// The faults that can hit a program from outside.
@@ -37,7 +37,7 @@ const FAULTS: [Fault; 10] = [
     Fault::ShutDown,
 ];
 
-/// Who sends to whom.
+/// The pattern in which the servers send to each other.
 #[derive(Clone, Copy)]
 enum Shape {
     AllToAll,
@@ -45,7 +45,7 @@ enum Shape {
     FanIn,
     /// The first server sends to all others.
     FanOut,
-    /// Each server passes the messages of the one before it on to the next one.
+    /// Each server receives messages from the previous server, and passes them on to the next.
     Pipeline,
 }
 
@@ -122,7 +122,7 @@ fn without_faults(plan: Plan, rng: &mut Rng) -> Plan {
     }
 }
 
-/// Faults from which the servers recover before anyone is lost.
+/// Returns a plan whose faults are so short that no server counts as lost.
 fn with_short_faults(plan: Plan, rng: &mut Rng) -> Plan {
     let plan = Plan { loss: plan.loss.min(2), detours: plan.detours, ..without_faults(plan, rng) };
     // If frames are overtaken in both directions, their delays can add up to a whole peer timeout
@@ -153,7 +153,8 @@ fn with_clean_restarts(plan: Plan, rng: &mut Rng) -> Plan {
     }
 }
 
-/// Cuts a link when the next server ends, so that its goodbye or its last acknowledgement is lost.
+/// Waits until a server begins to end, and then cuts a random route for up to `longest`. This may
+/// lose that server's goodbye, or its last acknowledgement.
 fn lose_a_goodbye(world: &mut World, longest: Duration) {
     world.run_until_a_server_ends(LINGER * 4);
     let delay = up_to(&mut world.rng, world.plan.delay * 4);
@@ -213,9 +214,10 @@ fn a_dropped_server_delivers_everything_to_a_reader_that_makes_progress() {
     });
 }
 
-/// Returns whether `peer` may count the server `pid` as lost, although each restart of that server
-/// was quick. A new process ends the server's absence only if it runs long enough to make contact
-/// with `peer`, or receives a message from `peer`, before it is stopped again.
+/// Returns whether `peer` may count the server `pid` as lost, although each restart of `pid` was
+/// quick. That is possible because a short-lived process does not end the absence of `pid`. To end
+/// it, the process must run long enough to make contact with `peer`, or receive a message from
+/// `peer`.
 fn was_away_for_the_linger_time(world: &World, pid: Pid, peer: Pid) -> bool {
     let three_round_trips = world.plan.delay * 6;
     let mut processes = world.audit.endings.ended.values().filter(|ended| ended.pid == pid);

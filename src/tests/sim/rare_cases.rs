@@ -1,4 +1,5 @@
-//! Correct behaviour that only one seed in thousands meets, and that the checks must accept.
+//! Reproduces correct behaviour that only one random seed in thousands produces. These tests ensure
+//! that the simulation's checks accept it.
 
 use std::assert_matches;
 use std::time::Duration;
@@ -151,7 +152,7 @@ fn an_acknowledgement_counts_in_the_turn_that_removes_its_peer() {
     assert!((0..20).any(is_acknowledged));
 }
 
-/// Two servers that make no calls of their own accord.
+/// Returns a plan with two servers that make only the calls that the test starts.
 fn askers(plan: Plan, rng: &mut Rng) -> Plan {
     Plan {
         questions: true,
@@ -212,7 +213,8 @@ fn a_call_to_a_closed_inbox_fails_at_once_although_the_last_frame_tells_of_a_rem
 
 #[test]
 fn questions_may_overtake_one_that_a_removal_has_withdrawn() {
-    // The seed decides whether the old outbox has its turn before the new one fills the window.
+    // Adding the peer again gives it a new outbox for questions. The seed decides whether the
+    // output thread serves the old outbox before the new one has filled the window.
     for seed in 0..8 {
         let mut world = connected(|plan, rng| Plan {
             window: Some(600),
@@ -220,7 +222,8 @@ fn questions_may_overtake_one_that_a_removal_has_withdrawn() {
             ..askers(plan, rng)
         });
         world.rng.seed(seed);
-        // The application holds the questions back until it wakes.
+        // Keep the application busy. The simulated application is what moves questions into their
+        // outboxes, so the questions wait until it runs again.
         world.process(ONE).app.busy_until = NEVER;
         let withdrawn = ask(&mut world, SHORT, HOUR);
         remove_and_add(&mut world, ONE, TWO);
@@ -234,9 +237,10 @@ fn questions_may_overtake_one_that_a_removal_has_withdrawn() {
     }
 }
 
-/// Returns a healed world in which server 2 has removed server 1 unnoticed, and so has dropped its
-/// answers to the maximum number of questions in flight. Those calls have this `timeout`, and one
-/// more call waits behind them.
+/// Returns a healed world in which server 2 has briefly removed server 1, and server 1 has not
+/// noticed. At that time, server 1 had the maximum number of questions in flight, and the removal
+/// has dropped all their answers. Those calls have the given `timeout`, and one more call waits
+/// behind them.
 fn after_an_unnoticed_removal(timeout: Duration) -> World {
     let mut world = connected(askers);
     world.network.cut(NetworkRoute { from: TWO, to: ONE }, NEVER);

@@ -1,5 +1,5 @@
-//! The seeds and the trace of this simulation. [`harness::seeds`] lists the variables that select
-//! them.
+//! Selects the seeds of the simulation, and prints its trace. [`harness::seeds`] lists the
+//! environment variables that control both.
 
 use std::fmt;
 use std::sync::LazyLock;

@@ -1,7 +1,8 @@
 //! Servers with the real limits, whose programs a test writes as a loop over virtual time.
 //!
-//! A [`World`](super::world::World) checks rules that hold for any application. Some defects need
-//! a certain program and large backlogs, such as a loop that sends from the thread that reads.
+//! A [`World`](super::world::World) checks rules that hold for any application. But some defects
+//! show only with large backlogs and a specific program, such as one that reads and sends in the
+//! same thread. A `Site` runs such programs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -169,7 +170,7 @@ impl Site {
         self.server(from).stats_of(to, now).returned.total()
     }
 
-    /// Runs the servers, and the programs after each [`STEP`].
+    /// Runs the servers for `time`, and calls `programs` after each [`STEP`].
     pub(super) fn run_for(&mut self, time: Duration, mut programs: impl FnMut(&mut Self)) {
         let end = self.now + time;
         while self.now < end {

@@ -1,4 +1,5 @@
-//! Tests stops that are careless, or that meet a peer in trouble.
+//! Tests stops in difficult conditions: the application is careless, or a peer is away or does not
+//! read.
 //!
 //! Each process checks for itself that it keeps its deadline and does not give up too early
 //! (`process/ending.rs`), and that it tells its application what it has lost (`process/books.rs`).
@@ -21,7 +22,8 @@ use crate::transport::memory::network::NetworkRoute;
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
 
-/// Applications that leave their loop early, and drain, drop or end their server at any moment.
+/// Returns a plan in which the applications stop reading before their inbox has ended, and drain,
+/// drop or end their server at any moment.
 fn with_careless_applications(plan: Plan, rng: &mut Rng) -> Plan {
     let inbox = plan.inbox;
     let mut plan = plan.with_clean_restarts(rng);
@@ -37,7 +39,7 @@ fn careless_applications_are_told_what_they_lose() {
         world.run_with_faults();
         world.end_faults();
         world.run_for(Duration::ZERO);
-        // In the end, all stop at once, and none reads on.
+        // Finally, all servers stop at the same time, and no application reads any more.
         let timeout = up_to(&mut world.rng, LINGER * 2);
         for process in &mut world.processes {
             let endings = [Ending::Finish, Ending::Drop, Ending::Shutdown, Ending::Panic];
@@ -52,7 +54,8 @@ fn careless_applications_are_told_what_they_lose() {
     });
 }
 
-/// Lets server 1 send until the inbox of server 2 is full, and some more. Returns the sender.
+/// Makes server 2 stop reading, and lets server 1 send until three messages no longer fit into the
+/// inbox of server 2. Returns the id of server 1's process.
 fn overfill_inbox(world: &mut World) -> ProcessId {
     let sender = world.process(ONE).id;
     world.process(TWO).stop_reading();
@@ -63,7 +66,7 @@ fn overfill_inbox(world: &mut World) -> ProcessId {
     sender
 }
 
-/// Stops server 2, and lets server 1 send it a message. Returns the sender.
+/// Stops server 2, and then lets server 1 send it a message. Returns the id of server 1's process.
 fn send_to_stopped_peer(world: &mut World) -> ProcessId {
     drain(world, TWO, DRAIN_TIMEOUT);
     world.expect_within(HEARTBEAT, |world| has_ended(world, TWO));
@@ -93,7 +96,8 @@ fn a_stop_waits_for_a_restart_however_long_the_peer_has_been_away() {
     });
 }
 
-/// That happens if the peer has moved, and its name still leads to the old address.
+/// A server can hear a peer without reaching it if the peer has moved to another machine, and its
+/// host name still resolves to the old address.
 #[test]
 fn a_stop_waits_for_a_peer_that_it_hears_but_cannot_reach_yet() {
     with_quiet_servers(|world| {
@@ -189,7 +193,9 @@ fn heartbeats_to_a_stuck_peer_cost_a_stop_only_one_interval() {
             world.run_for(HEARTBEAT / 2);
         }
         drain(world, ONE, DRAIN_TIMEOUT);
-        // An inbox that is full by bytes still takes an envelope now and then, which is progress.
+        // An inbox that has reached its byte limit still accepts an envelope now and then. That
+        // counts as progress, so the stop may go on for as long as the number of pending envelopes
+        // falls.
         while !has_ended(world, ONE) {
             let pending = world.audit.pending(sender, TWO);
             world.run_for(HEARTBEAT * 2);
@@ -220,7 +226,8 @@ fn a_drain_bounds_a_finish_that_is_under_way() {
     });
 }
 
-/// An inbox that ends by itself is left to the application, so its messages would go unreported.
+/// Server 2 only receives, and has an unread message when server 1 finishes. If the inbox of server
+/// 2 then ended by itself, its shutdown would not report that message (see `Loss::Unread`).
 #[test]
 fn the_inbox_of_a_draining_sink_does_not_end_when_its_source_finishes() {
     with_quiet_servers(|world| {

@@ -33,7 +33,8 @@ impl Supervisor {
         Self { watchdog: Watchdog::new(stop_timeout), requests, asked_at: now, pending: None }
     }
 
-    /// Returns when to call [`poll`](Self::poll), other than after a turn of the output thread.
+    /// Returns when [`poll`](Self::poll) is next due. Also call `poll` after each turn of the
+    /// output thread, which may have replied.
     pub(super) fn due(&self) -> Time {
         if self.pending.is_some() { NEVER } else { self.asked_at + STEP }
     }

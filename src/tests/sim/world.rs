@@ -26,11 +26,11 @@ use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 use crate::transport::memory::network::NetworkRoute;
 
-/// The longest time to deliver one frame after the last fault. A window may hold only one frame, so
-/// these times add up.
+/// The longest time to deliver one frame once the faults have ended. A window may hold only one
+/// frame at a time, so the checks allow this much time for each frame.
 const FRAME_TIME: Duration = Duration::from_millis(20);
 
-/// The longest that an application sends at full speed.
+/// The longest duration of a flood, in which an application sends at full speed.
 const FLOOD: Duration = Duration::from_millis(100);
 
 pub(super) struct World {
@@ -48,7 +48,8 @@ pub(super) struct World {
     strangers: Vec<Stranger>,
     /// When to start each server that is not running.
     starts: Vec<(Pid, Time)>,
-    /// When a server last exited that will not start again.
+    /// The time of the last exit after the faults have ended. Servers that exit then do not start
+    /// again.
     last_exit: Option<Time>,
     /// The servers that started at least once.
     started: BTreeSet<Pid>,
@@ -58,7 +59,8 @@ pub(super) struct World {
     largest_id: ProcessId,
     pub(super) next_fault: Time,
     sequels: Sequels,
-    /// Whether the faults are over. From then on, the applications only read.
+    /// Whether the faults are over. From then on, the applications read and answer, but start no
+    /// random traffic.
     healed: bool,
 }
 
@@ -171,8 +173,8 @@ impl World {
         }
     }
 
-    /// Starts a stranger that sends to the victim, with the pid of the peer or of the victim
-    /// itself.
+    /// Starts a `Stranger` that sends heartbeats to `victim`. The stranger claims the pid of either
+    /// `peer` or the victim itself.
     pub(super) fn start_stranger(&mut self, victim: Pid, peer: Pid, until: Time) {
         self.largest_id += 1;
         let pids = pick(&mut self.rng, &[[peer, victim], [peer, victim], [victim, peer]]);
@@ -181,8 +183,8 @@ impl World {
     }
 
     /// Removes each peer that would block an outbox for ever, as the documentation of `OnOutage`
-    /// advises. After the faults, that is a peer that has ended, because servers no longer restart,
-    /// or a peer that has removed this server without the server noticing.
+    /// advises. After the faults, two kinds of peers would do so. One has ended, and servers no
+    /// longer restart. The other has removed this server, which has not noticed.
     fn release_outboxes(&mut self) {
         for at in 0..self.processes.len() {
             for peer in self.processes[at].waits_for(self.now) {
@@ -236,7 +238,8 @@ impl World {
         }
     }
 
-    /// Breaks the connections between two servers. They lose this share of their frames in flight.
+    /// Breaks the connections between two servers. Each frame in flight is lost with the
+    /// probability `loss`.
     pub(super) fn reset(&mut self, a: Pid, b: Pid, loss: f64) {
         for route in both(a, b) {
             self.network.network.reset(route, loss);
@@ -410,7 +413,7 @@ impl World {
         }
     }
 
-    /// Returns each process together with each process that it sends to.
+    /// Returns all pairs `(from, to)` of running processes that belong to different servers.
     fn pairs(&self) -> impl Iterator<Item = (&Process, &Process)> {
         let all = self.processes.iter().flat_map(|from| repeat(from).zip(&self.processes));
         all.filter(|(from, to)| from.pid != to.pid)
@@ -446,9 +449,9 @@ impl World {
     /// those questions times out. Returns `None` while the peer's inbox has unread envelopes,
     /// because they may include such a question.
     ///
-    /// In a quiet world, those questions will never be answered. Either the peer has ignored them,
-    /// or its answers were too large, or it dropped the answers when it removed this server, and
-    /// its goodbye was lost.
+    /// In a quiet world, those questions will never be answered, for one of three reasons. The peer
+    /// has ignored them, or its answers were too large. Or the peer dropped the answers when it
+    /// removed this server, and the goodbye that announced the removal was lost.
     fn held_up_until(&self, from: &Process, peer: Pid) -> Option<Time> {
         let has_unread = self.newest(peer).is_some_and(|at| self.processes[at].has_unread());
         if has_unread { None } else { from.blocked_until(peer, self.now) }

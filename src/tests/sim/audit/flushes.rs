@@ -1,7 +1,9 @@
-//! Checks the claim of a successful flush: each message had entered an inbox by then.
+//! Checks what a successful flush claims: each flushed message had entered an inbox by the time the
+//! flush returned.
 //!
-//! Nobody can look into a channel, but an inbox keeps its order. If a process had received `n`
-//! envelopes when the flush returned, the message must be among the first `n` that it reads.
+//! The audit cannot look into a channel, but it can rely on the inbox's order. Suppose that `n`
+//! envelopes had entered the inbox of a process when the flush returned. The flushed message must
+//! then be among the first `n` envelopes that the process reads.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +18,9 @@ pub(crate) struct FlushAudit {
 
 #[derive(Default)]
 struct Inbox {
-    /// How many envelopes have entered it.
+    /// How many envelopes have entered the inbox.
     entered: usize,
-    /// How many of them the application has read.
+    /// How many envelopes the application has taken out of the inbox.
     read: usize,
     /// The unread messages that a flush has confirmed, each with the value of `entered` at the time
     /// of that flush.

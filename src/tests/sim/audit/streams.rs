@@ -6,8 +6,8 @@ use crate::link::frame::StreamId;
 use crate::tests::sim::message::Record;
 
 impl Audit {
-    /// Returns whether an envelope that its process wrote before `mark` is still on its way to the
-    /// peer. Those that [may starve](Link::may_starve) do not count.
+    /// Returns whether an envelope to `to` is still pending that the process `mark.writer` wrote
+    /// before `mark`. Envelopes in outboxes that [may starve](Link::may_starve) do not count.
     pub(crate) fn has_pending_before(&self, mark: Record, to: Pid) -> bool {
         let Some(link) = self.links.get(&(mark.writer, to)) else { return false };
         let pending = link.pending.iter().map(|index| &link.entries[*index]);

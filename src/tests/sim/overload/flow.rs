@@ -1,4 +1,5 @@
-//! A sending thread of an application, and what its messages experience.
+//! Simulates a *flow*, which is one thread of an application that sends to one peer. Measures how
+//! long its messages wait.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -50,7 +51,8 @@ pub(super) struct Outcome {
     /// progress.
     pub(super) longest_standstill: Duration,
     /// The most envelopes of other flows that entered the inbox while one message was next in line
-    /// in this flow. Unlike `longest_wait`, this does not depend on what the inbox already held.
+    /// in this flow. Unlike `longest_wait`, this number does not depend on how full the inbox
+    /// already was.
     pub(super) most_overtakers: usize,
 }
 
@@ -58,7 +60,7 @@ pub(super) struct Flow {
     pub(super) traffic: Traffic,
     /// The first byte of each message is the index of the flow.
     msg: Bytes,
-    /// `None` for calls.
+    /// The outbox that the flow sends through. `None` if the flow makes calls, or has stopped.
     outbox: Option<Sender<Envelope>>,
     calls: VecDeque<Results<()>>,
     /// When the next message may be sent.

@@ -1,4 +1,5 @@
-//! Answers questions from peers: some of them late, twice or never. Refuses and declines others.
+//! Lets the application respond to the questions of its peers. It answers some of them late, twice
+//! or never, and refuses or declines others.
 
 use std::time::Duration;
 

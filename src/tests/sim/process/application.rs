@@ -35,12 +35,14 @@ pub(crate) struct Application {
     pub(super) incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
     pub(super) stop: Option<Sender<OutputRequest>>,
-    /// A `Drainer`, which outlives the handle of the server.
+    /// The channel for the drain request. It stands for a `Drainer`, and so still works after the
+    /// application has ended the server.
     pub(super) drainer: Option<Sender<OutputRequest>>,
     /// Disconnects when the call of `drain` returns.
     pub(super) drain_completion: Option<Receiver<()>>,
     pub(super) books: Books,
-    /// An envelope that found the outbox full.
+    /// An envelope that the application has yet to put into the outbox, usually because the outbox
+    /// was full.
     pub(super) unsent: Option<Envelope>,
     /// How many envelopes the application wrote.
     pub(super) written: u64,
@@ -84,7 +86,7 @@ pub(super) struct Draining {
     /// Whether `drain` was called before the output thread began to end. The drain then holds a
     /// placeholder outbox, which keeps the server from finishing.
     pub(super) holds_outbox: bool,
-    /// Whether the call came before the application ended the server.
+    /// Whether `drain` was called before the application ended the server.
     pub(super) precedes_ending: bool,
 }
 
@@ -105,7 +107,7 @@ pub(super) enum Task {
 /// An outbox that sends to one peer.
 pub(super) struct ExtraOutbox {
     pub(super) peer: Pid,
-    /// Its number in the audit.
+    /// The number that identifies this outbox in the audit.
     pub(super) id: u32,
     pub(super) sender: Sender<Envelope>,
 }
@@ -146,13 +148,13 @@ impl Application {
         inbox.is_empty() && inbox.try_recv() == Err(TryRecvError::Disconnected)
     }
 
-    /// How many envelopes entered the inbox, together with all answers.
+    /// Returns how many envelopes have entered the inbox, plus how many answers have arrived.
     pub(crate) fn entered(&self) -> usize {
         self.taken + self.asking.answers + self.inbox.as_ref().map_or(0, Receiver::len)
     }
 
-    /// Makes the application read everything immediately, and do nothing else on its own. A program
-    /// continues at its own pace.
+    /// Ends the application's random behaviour, so that it reads everything immediately. An
+    /// application that runs a finite `Program` continues at its own pace instead.
     pub(crate) fn heal(&mut self, now: Time) {
         self.reads_all = self.program.is_none();
         self.floods_until = now;

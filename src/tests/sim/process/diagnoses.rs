@@ -47,13 +47,14 @@ const CLAIMS: [(&str, Fact); 8] = [
     ("another cluster name", Fact::Accepted),
 ];
 
-/// The words for faults that the simulation never injects.
+/// Phrases that no diagnosis may contain, because they describe faults that the simulation never
+/// injects.
 const IMPOSSIBLE: [&str; 4] = ["handshake", "host name", "takes this server for", "its frames"];
 
 /// What has really happened between a process and one peer.
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// When each fact last held, with the current url.
+    /// The last time at which each fact was true. Cleared when the peer's url changes.
     facts: BTreeMap<Fact, Time>,
     /// When the process last accepted a frame of the peer.
     heard_at: Time,
@@ -104,7 +105,8 @@ impl Process {
         }
     }
 
-    /// Delivers a frame that has not come over the network between the servers.
+    /// Delivers a frame directly, bypassing the simulated network. The frame comes from a stranger,
+    /// or from this process itself through a wrong url.
     pub(crate) fn receive(&mut self, frame: Frame) {
         self.handle_arrival(&frame.header);
         self.arrivals.put(frame);

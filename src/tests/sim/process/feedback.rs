@@ -30,8 +30,8 @@ impl FeedbackTap {
         (tap, (input_end, output_end))
     }
 
-    /// Whether a message is waiting for the output thread, or that thread will notice that the
-    /// input thread ended.
+    /// Returns whether the output thread has a reason to wake: a message is waiting, or the input
+    /// thread has ended and the output thread has not learned that yet.
     pub(super) fn is_ready(&self, input_has_ended: bool) -> bool {
         let ended = input_has_ended && self.to_output.is_some();
         ended || !self.from_input.is_empty()
@@ -56,7 +56,8 @@ impl FeedbackTap {
         has_messages
     }
 
-    /// Returns whether there was a message to forward.
+    /// Forwards the next message, and tells the audit if it reports a removal or a closed inbox.
+    /// Returns `false` if there was no message.
     fn forward_one(&mut self, own: ProcessId, world: &mut Context<'_>) -> bool {
         let feedback = match self.from_input.try_recv() {
             Ok(feedback) => feedback,

@@ -20,8 +20,7 @@ impl Process {
         }
     }
 
-    /// Adds a removed peer again when it is due. Before that, the server must have taken everything
-    /// from the outboxes.
+    /// Adds a removed peer again once its time has come, and the server has emptied all outboxes.
     pub(crate) fn add_removed_peer(&mut self, healed: bool, now: Time) {
         let due =
             |link: &&PeerRoute| link.removed_until.is_some_and(|until| healed || now >= until);
@@ -35,7 +34,8 @@ impl Process {
     }
 
     fn begin_change(&mut self, peer: Pid, kind: Change, now: Time) {
-        // The counters must include the peer before it is heard, and as long as it can be heard.
+        // Register the peer's counters first. They must exist before the first frame of the peer
+        // arrives, and for as long as its frames are accepted.
         self.list_counters(Some(peer));
         let (done, is_done) = bounded(1);
         let mut change = ThreadChange {
@@ -50,7 +50,8 @@ impl Process {
             Change::Remove(_) => change.removed.push(peer),
             Change::Add => {
                 let own_time = self.own_time(now);
-                // The threads still hold the link of this peer, and use it instead of a new one.
+                // The threads have kept the link from before the removal, and will reuse it instead
+                // of the new one that is created here.
                 change.receivers.push(input::PeerReceiver::new(&self.shared, peer, own_time));
                 let frame_sender = self.link_mut(peer).open_frame_sender();
                 change.senders.push(output::PeerSender::new(
@@ -69,7 +70,7 @@ impl Process {
         self.wake_both();
     }
 
-    /// Lists the counters of all current peers, and of `also`.
+    /// Makes the server keep counters for all current peers, and for `also`.
     fn list_counters(&self, also: Option<Pid>) {
         let counts = |link: &&PeerRoute| link.removed_until.is_none() || Some(link.peer) == also;
         let peers: Vec<_> = self.links.iter().filter(counts).map(|link| link.peer).collect();
@@ -133,7 +134,8 @@ impl Process {
         }
     }
 
-    /// Records that the input thread applied the change too. Call this after each of its turns.
+    /// Completes the pending change if the input thread, which comes second, has applied it. Call
+    /// this after each turn of that thread.
     pub(super) fn record_input_change(&mut self) {
         let Some(change) = &self.pending_change else { return };
         if change.done.try_recv().is_err() {

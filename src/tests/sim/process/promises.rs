@@ -18,7 +18,8 @@ use crate::threads::output::{AcknowledgedEnvelope, OutputThread};
 use crate::threads::stop::ending::Ending;
 use crate::time::Time;
 
-/// The longest time for which a running process needs to pass a status to its output thread.
+/// The longest time that the input thread needs to pass a status to the output thread, unless the
+/// process is suspended.
 const STATUS_DELAY: Duration = Duration::from_millis(20);
 
 /// What the simulation has observed of one peer, after each turn of the output thread.
@@ -30,13 +31,14 @@ pub(super) struct PeerWaits {
     present_since: Option<Time>,
     /// Since when the peer has been silent or without an inbox.
     departed_since: Option<Time>,
-    /// The earliest time at which its last acknowledgement of a message can have arrived.
+    /// A lower bound on the time at which the peer's last acknowledgement of a message arrived.
     acknowledged_at: Time,
     /// How long the peer has blocked an outbox while it could not receive. Reset when the peer has
     /// been present for the linger time. Time spent in a *slow exit* does not count: that is the
     /// exit of a drained process, for which an outbox may wait without a limit.
     pub(super) lingered: Duration,
-    /// The time of the last turn, if the peer then blocked an outbox and could not receive.
+    /// The time of the last turn of the output thread, if the peer could not receive and blocked an
+    /// outbox in that turn.
     lingered_at: Option<Time>,
     /// For each process of the peer, how long its slow exit has blocked an outbox. Reset together
     /// with `lingered`.
@@ -47,8 +49,8 @@ pub(super) struct PeerWaits {
     pub(super) exited_at: Time,
 }
 
-/// Updates `since` to the time since which a condition has held without a break, or to `None` if it
-/// does not hold now.
+/// Tracks since when a condition has been true without a break. `holds` says whether it is true
+/// now. If it is not, `since` becomes `None`.
 fn follow(since: &mut Option<Time>, holds: bool, now: Time) {
     *since = holds.then(|| since.unwrap_or(now));
 }
@@ -100,8 +102,8 @@ impl Process {
     }
 
     /// Records when each peer last acknowledged a message. Ignores a process that was replaced or
-    /// has closed its inbox, because the link then also reports the part of a batch that was
-    /// acknowledged long ago.
+    /// has closed its inbox. For such a process, `acknowledged` can include the first part of a
+    /// batch, which the process acknowledged long ago.
     pub(super) fn handle_acknowledged(&mut self, acknowledged: &[AcknowledgedEnvelope], now: Time) {
         let arrived_at = self.suspensions.last_awake(now.saturating_sub(STATUS_DELAY));
         for link in self.output.logic.iter().flat_map(OutputThread::links) {
@@ -145,7 +147,8 @@ impl Process {
             promise(is_long_ago(began_at), "a drained server gives any peer the linger time");
             return;
         }
-        // Apart from the drained server above, no ending has to wait for a peer that is lost.
+        // No ending has to wait for a peer that is lost, except in the case of a drain, which was
+        // checked above.
         if waits.away_since.is_some_and(is_long_ago) {
             return;
         }
@@ -156,7 +159,8 @@ impl Process {
             // Only `finish` waits for a stopped peer.
             finishes || !peer.is_inbox_closed()
         } else {
-            // The tests in `endings.rs` check the attempt to connect to an unknown peer.
+            // A peer that was never heard is exempt here. The tests in `endings.rs` check that an
+            // ending still tries to connect to it.
             let lifecycle = link.lifecycle();
             let is_told = lifecycle.is_settled() && !lifecycle.awaits_successor(peer);
             let may_exit = !finishes || is_told || peer.process().is_none();
@@ -167,7 +171,8 @@ impl Process {
             return;
         }
         let lacks_important = sent.has_pending_among(usize::MAX, Awaited::OrdinaryAndResponses);
-        // Only the link knows of the acknowledgements that cover a part of a payload.
+        // Ask the link for the time of the last progress, because the simulation does not see
+        // acknowledgements that cover only a part of a payload.
         let progressed_at = self.world_time(peer.progressed_at());
         let is_stuck_for = |time| {
             self.suspensions.awake(began_at.max(waits.acknowledged_at), now) >= time

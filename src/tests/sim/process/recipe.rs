@@ -10,24 +10,24 @@ use crate::threads::stop::ending::Ending;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Program {
     pub(crate) recipe: Recipe,
-    /// Where its messages go.
+    /// The recipient of the program's messages.
     pub(crate) to: Recipient,
-    /// How many messages it still has to send.
+    /// How many messages the program still has to send.
     pub(crate) messages: usize,
-    /// The size of its largest messages, in bytes.
+    /// The approximate size of the program's largest messages, in bytes.
     pub(crate) largest: u32,
-    /// How it ends the server when its work is done.
+    /// How the program ends the server when its work is done.
     pub(crate) ending: Ending,
-    /// The longest time that it spends on one message.
+    /// The longest time that the program spends on one message.
     pub(crate) slowness: Duration,
-    /// Whether it has done its work, so that nobody starts it again.
+    /// Whether the program has done its work. If so, the world does not restart its server.
     pub(crate) is_done: bool,
 }
 
 /// When a program considers its work done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recipe {
-    /// It sends its messages, and ends at once.
+    /// The program sends its messages, and then ends at once.
     Source,
     /// The program reads while it sends, drops its outbox, and reads its inbox to the end. With no
     /// messages to send, it is a pure sink.

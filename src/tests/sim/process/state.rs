@@ -60,15 +60,16 @@ pub(crate) struct Process {
     pub(super) unread: VecDeque<FrameHeader>,
     pub(crate) peer_states: PeerStates,
     pub(crate) suspended_until: Time,
-    /// When the process started, and with it its [own clock](Self::own_time).
+    /// When the process started, in the time of the world. Its [own clock](Self::own_time) showed
+    /// zero then.
     pub(crate) started: Time,
     /// When the output thread began its first ending.
     pub(super) ending_began_at: Time,
     /// The time by which the process must end, if there is a limit.
     pub(super) end_by: Option<Time>,
     pub(super) suspensions: Suspensions,
-    /// The observations of each peer from which the checks derive how long the server may, and
-    /// must, wait for that peer.
+    /// What the simulation has observed of each peer. The checks derive from this how long the
+    /// server may, and must, wait for that peer.
     pub(super) waits: BTreeMap<Pid, PeerWaits>,
     pub(super) ran_at: Time,
     pub(super) shared: SharedServerState,
@@ -91,7 +92,7 @@ impl<T, W> Thread<T, W> {
     }
 }
 
-/// The connection to one peer.
+/// The simulation's side of the connection to one peer, and the history of that peer's removals.
 pub(crate) struct PeerRoute {
     pub(crate) peer: Pid,
     pub(super) departures: Departures,
@@ -102,7 +103,8 @@ pub(crate) struct PeerRoute {
     pub(super) history: History,
     /// Whether the connection accepts everything and sends nothing.
     pub(crate) stuck: bool,
-    /// When a removed peer may be added again at the earliest.
+    /// While the peer is removed, the earliest time at which it may be added again. Otherwise
+    /// `None`.
     pub(super) removed_until: Option<Time>,
     /// Whether the peer was ever removed.
     pub(super) was_removed: bool,
@@ -141,7 +143,7 @@ impl PeerRoute {
     }
 }
 
-/// A change that the threads are carrying out.
+/// A change of the configuration that the two threads have not both applied yet.
 pub(super) struct PendingChange {
     pub(super) kind: Change,
     pub(super) peer: Pid,
@@ -150,7 +152,7 @@ pub(super) struct PendingChange {
     pub(super) done: Receiver<()>,
 }
 
-/// The kind of a change.
+/// A change to the configuration of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     /// Removes the peer, until this time at least.
@@ -239,7 +241,8 @@ impl Process {
 
     /// Wakes both threads, since one of them may wait for a channel that was dropped.
     pub(super) fn wake_both(&mut self) {
-        // An input thread that has ended would stay due for ever, and so stop the clock.
+        // Do not wake an input thread that has ended. It would stay due for ever, and virtual time
+        // could not advance.
         if self.input.logic.is_some() {
             self.input.due = self.input.due.min(self.started);
         }

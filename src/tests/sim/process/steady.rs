@@ -1,4 +1,5 @@
-//! Sends traffic that goes on when the faults end, as that of a service does.
+//! Sends steady traffic, which continues after the faults have ended, as the traffic of a real
+//! service does.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::tests::sim::message::{self, Mode, QuestionId};
 use crate::tests::sim::plan::{LARGE, NEVER, pick};
 use crate::time::Time;
 
-/// A source adds nothing while its outbox holds this many envelopes, or this many calls are open.
+/// A source sends nothing while its outbox holds this many envelopes, or while this many calls are
+/// open.
 const MAX_BACKLOG: usize = 12;
 
 /// The timeout of a call. It is so long that a starved call cannot escape the checks by expiring.
@@ -35,7 +37,8 @@ pub(super) struct Source {
 /// How the application sends a message.
 #[derive(Clone, Copy)]
 enum Channel {
-    /// Through the outbox with this number in the audit. That of the mailbox has number 0.
+    /// Through the outbox that has the number `id` in the audit. The mailbox's outbox has the
+    /// number 0.
     Outbox {
         id: u32,
         mode: Mode,
@@ -126,8 +129,9 @@ impl Process {
         self.send_in_three_streams(self.draw_large(world.rng), world);
     }
 
-    /// Sends each peer a message of `bytes` through the mailbox's outbox if it has space, one
-    /// through a new outbox, and a question if the applications ask any.
+    /// Sends each peer up to three messages with the length `bytes`. One goes through the mailbox's
+    /// outbox, if that has space. One goes through a new outbox. The third is a question, if the
+    /// plan includes questions.
     fn send_in_three_streams(&mut self, bytes: usize, world: &mut Context<'_>) {
         if !self.is_open() {
             return;

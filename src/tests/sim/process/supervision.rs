@@ -1,6 +1,7 @@
 //! Runs the default stop of a service, and checks that it gives up neither early nor late.
 //!
-//! These bounds hold for any application. The tests in `long_stops.rs` have the exact times.
+//! The bounds here are loose enough to hold for any application. The tests in `long_stops.rs` check
+//! the exact times.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub(super) struct Supervision {
     /// When the stop last had a reason to go on: the application had not ended the server yet, a
     /// running peer lacked a message, or `progressed_at` changed.
     active_at: Time,
-    /// The stage of each peer, and when it began.
+    /// The current `LingerStage` of each peer, and the time at which that stage began.
     stages: BTreeMap<Pid, (LingerStage, Time)>,
 }
 
@@ -109,7 +110,8 @@ impl Process {
         self.expect_end_within(timeout + LAST_FRAMES, now);
     }
 
-    /// Returns whether the cause for which the stop gives up is true.
+    /// Returns whether the simulation's own records confirm `cause`, the watchdog's reason for
+    /// giving up.
     fn has_evidence(&self, cause: GiveUpCause, audit: &Audit, now: Time) -> bool {
         let links = || self.output.logic.iter().flat_map(OutputThread::links);
         let lacks_message = |peer| {
