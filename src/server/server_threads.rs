@@ -53,8 +53,8 @@ impl ServerThreads {
         busy_poll: BusyPoll,
     ) -> io::Result<Self> {
         let name = |direction| thread::Builder::new().name(format!("{direction}-{pid}"));
-        let of_input = log_context.clone();
-        let of_output = log_context.clone();
+        let input_log_context = log_context.clone();
+        let output_log_context = log_context.clone();
         let run_input = move || {
             let ending = input.run(clock);
             match &ending {
@@ -68,8 +68,8 @@ impl ServerThreads {
             let _running = running;
             output.run(clock, busy_poll)
         };
-        let input = name("input").spawn(move || of_input.within(run_input))?;
-        let output = name("output").spawn(move || of_output.within(run_output))?;
+        let input = name("input").spawn(move || input_log_context.within(run_input))?;
+        let output = name("output").spawn(move || output_log_context.within(run_output))?;
         Ok(Self { handles: Some(ThreadHandles { output, input }), exit, process: process::id() })
     }
 

@@ -14,7 +14,7 @@ use crate::sync::Mutex;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Task {
     kind: TaskKind,
-    place: &'static Location<'static>,
+    location: &'static Location<'static>,
 }
 
 /// The role of a task. The log lists stuck tasks in the order of these variants. The closure is
@@ -34,7 +34,7 @@ pub(super) enum TaskKind {
 impl Task {
     #[track_caller]
     pub(super) fn of_caller(kind: TaskKind) -> Self {
-        Self { kind, place: Location::caller() }
+        Self { kind, location: Location::caller() }
     }
 
     pub(super) fn with_kind(self, kind: TaskKind) -> Self {
@@ -51,7 +51,7 @@ impl fmt::Display for Task {
             TaskKind::Events => "the reader of events",
             TaskKind::BeforeDrain => "`before_drain`",
         };
-        write!(f, "{name} at {}:{}", self.place.file(), self.place.line())
+        write!(f, "{name} at {}:{}", self.location.file(), self.location.line())
     }
 }
 

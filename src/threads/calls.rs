@@ -119,7 +119,7 @@ impl SharedCallTable {
 
 impl fmt::Debug for SharedCallTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Questions").finish_non_exhaustive()
+        f.debug_struct("SharedCallTable").finish_non_exhaustive()
     }
 }
 

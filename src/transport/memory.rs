@@ -61,11 +61,11 @@ impl MemoryFrameSender {
         let (sender, departures) = unbounded();
         let (notify, _) = bounded(1);
         let (owner, events) = ConnectionOwner::new(notify);
-        let send = move |sent| {
-            if matches!(sent, NetworkRequest::Connect) {
+        let send = move |request| {
+            if matches!(request, NetworkRequest::Connect) {
                 owner.report(ConnectionEvent::Made);
             }
-            sender.send(sent).map_err(|_| io::ErrorKind::BrokenPipe.into())
+            sender.send(request).map_err(|_| io::ErrorKind::BrokenPipe.into())
         };
         (Self { send: Box::new(send), events }, departures)
     }
@@ -75,7 +75,8 @@ impl MemoryFrameSender {
     /// reports this through `events`.
     pub(crate) fn simulated(events: Receiver<ConnectionEvent>) -> (Self, Departures) {
         let (sender, departures) = unbounded();
-        let send = move |sent| sender.send(sent).map_err(|_| io::ErrorKind::BrokenPipe.into());
+        let send =
+            move |request| sender.send(request).map_err(|_| io::ErrorKind::BrokenPipe.into());
         (Self { send: Box::new(send), events }, departures)
     }
 }
@@ -154,13 +155,13 @@ impl MemoryFrameReceiver {
     pub(crate) fn new() -> (Self, MemoryWaker, ArrivalSender) {
         let (frames, arrivals) = unbounded();
         let (waker, wake_ups) = bounded(1);
-        let network = ArrivalSender {
+        let arrival_sender = ArrivalSender {
             frames,
             #[cfg(test)]
             wake_ups: wake_ups.clone(),
         };
         let frame_receiver = Self { arrivals, wake_ups, _address: None };
-        (frame_receiver, MemoryWaker(waker), network)
+        (frame_receiver, MemoryWaker(waker), arrival_sender)
     }
 }
 

@@ -80,16 +80,16 @@ mod tests {
         let whole = Payload::fragment(PayloadKind::Batch { envelopes: 1 }, len as u32, body);
         let payload = Payload { checksums: ChecksumCache::new(len), ..whole };
         let count_sums = |cuts: &[(usize, usize)]| {
-            let checksums = Cell::new(0);
+            let computed = Cell::new(0);
             let sum = |body: &[u8]| {
-                checksums.set(checksums.get() + 1);
+                computed.set(computed.get() + 1);
                 crc32fast::hash(body)
             };
             for &(offset, max) in cuts {
                 let Payload { body, checksums, .. } = payload.slice(offset, max);
                 assert_eq!(checksums.of(&body, sum), crc32fast::hash(&body), "at {offset}");
             }
-            checksums.get()
+            computed.get()
         };
         let pieces = [(0, PIECE), (PIECE, PIECE), (2 * PIECE, PIECE)];
         assert_eq!(count_sums(&pieces), 3);

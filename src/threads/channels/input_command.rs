@@ -52,8 +52,8 @@ pub(crate) fn channel(waker: Box<dyn InputWaker>) -> (InputCommandSender, Receiv
 }
 
 impl InputCommandSender {
-    pub(crate) fn send(&self, input_commands: InputCommand) {
-        if matches!(input_commands, InputCommand::ConnectionRefused(_))
+    pub(crate) fn send(&self, command: InputCommand) {
+        if matches!(command, InputCommand::ConnectionRefused(_))
             && self.channel.len() >= MAX_REFUSED_REPORTS
         {
             return;
@@ -61,7 +61,7 @@ impl InputCommandSender {
         // Sending fails only if the input thread has failed. A `ConfigChange` is then dropped,
         // which disconnects its `done` channel and so tells the caller of `reconfigure` that the
         // server has ended.
-        let _ = self.channel.send(input_commands);
+        let _ = self.channel.send(command);
         self.waker.wake();
     }
 }

@@ -17,15 +17,15 @@ use crate::time::Time;
 pub(super) struct LingerTimer {
     linger: Duration,
     heartbeat: Duration,
-    /// The total time that the peer has spent in the stages `Exiting` (`stopped_for`) and `Away`
+    /// The total time that the peer has spent in the stages `Exiting` (`exiting_for`) and `Away`
     /// (`away_for`), not counting the current stage. Both totals are reset once the peer has been
     /// present for the linger time.
-    stopped_for: Duration,
+    exiting_for: Duration,
     away_for: Duration,
-    /// The peer's current process. `earlier_stops` is the part of `stopped_for` that the peer's
+    /// The peer's current process. `earlier_exits` is the part of `exiting_for` that the peer's
     /// earlier processes have used.
     process: Option<IncarnationNumber>,
-    earlier_stops: Duration,
+    earlier_exits: Duration,
     stage: LingerStage,
     /// When the peer entered `stage`.
     since: Time,
@@ -42,10 +42,10 @@ impl LingerTimer {
         Self {
             linger,
             heartbeat,
-            stopped_for: Duration::ZERO,
+            exiting_for: Duration::ZERO,
             away_for: Duration::ZERO,
             process: None,
-            earlier_stops: Duration::ZERO,
+            earlier_exits: Duration::ZERO,
             stage: LingerStage::Present,
             since: now,
             receive_progress: [StreamProgress::NONE; STREAMS],
@@ -66,10 +66,10 @@ impl LingerTimer {
         self.follow_stage(peer, now);
         if self.process != peer.process() {
             self.process = peer.process();
-            self.earlier_stops = self.stopped_for;
+            self.earlier_exits = self.exiting_for;
         }
         let deadline = drain.map_or(Time::NEVER, |drain| drain.outbox_waits_until(self.since));
-        let is_in_crash_loop = self.earlier_stops >= self.time_to_exit();
+        let is_in_crash_loop = self.earlier_exits >= self.time_to_exit();
         self.ends_at = match self.stage {
             LingerStage::Present => None,
             // A peer that has drained may take any time to exit, so only this server's own drain
@@ -78,7 +78,7 @@ impl LingerTimer {
             // nobody is watching, instead of on the peer that is being stopped.
             LingerStage::Exiting if peer.has_begun_drain() && !is_in_crash_loop => Some(deadline),
             _ if was_over || peer.has_finished_and_closed() => Some(now),
-            LingerStage::Exiting => Some(self.end_of_stop(peer, now).min(deadline)),
+            LingerStage::Exiting => Some(self.end_of_exit(peer, now).min(deadline)),
             LingerStage::Away => {
                 Some((self.since + self.linger.saturating_sub(self.away_for)).min(deadline))
             }
@@ -110,12 +110,12 @@ impl LingerTimer {
         let lasted = began_at - self.since;
         match self.stage {
             LingerStage::Present if lasted >= self.linger => {
-                self.stopped_for = Duration::ZERO;
-                self.earlier_stops = Duration::ZERO;
+                self.exiting_for = Duration::ZERO;
+                self.earlier_exits = Duration::ZERO;
                 self.away_for = Duration::ZERO;
             }
             LingerStage::Present => {}
-            LingerStage::Exiting => self.stopped_for += lasted,
+            LingerStage::Exiting => self.exiting_for += lasted,
             LingerStage::Away => self.away_for += lasted,
         }
         self.stage = stage;
@@ -128,8 +128,8 @@ impl LingerTimer {
     /// waiting for a third server, which waits for this server. Or the peer may be waiting for this
     /// server to read its last messages, while the application's reading thread is blocked in a
     /// `send` to that peer.
-    fn end_of_stop(&mut self, peer: &PeerView, now: Time) -> Time {
-        let lingered_at = self.since + self.time_to_exit().saturating_sub(self.stopped_for);
+    fn end_of_exit(&mut self, peer: &PeerView, now: Time) -> Time {
+        let lingered_at = self.since + self.time_to_exit().saturating_sub(self.exiting_for);
         if peer.has_left() {
             return lingered_at;
         }

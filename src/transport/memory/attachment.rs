@@ -64,8 +64,8 @@ impl Dialer for NetworkDialer {
         let network = DropGuard::new(self.network.clone(), move |network| {
             network.with(|network, _| network.remove(id));
         });
-        let send = move |sent: NetworkRequest| -> io::Result<()> {
-            network.with(|network, now| match sent {
+        let send = move |request: NetworkRequest| -> io::Result<()> {
+            network.with(|network, now| match request {
                 NetworkRequest::Frame(frame) => network.send(id, &frame, now),
                 NetworkRequest::Connect => network.connect(id, now),
             });

@@ -62,7 +62,7 @@ impl NetworkDriver {
 
 impl fmt::Debug for NetworkDriver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Driver").finish_non_exhaustive()
+        f.debug_struct("NetworkDriver").finish_non_exhaustive()
     }
 }
 

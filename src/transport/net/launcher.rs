@@ -31,7 +31,7 @@ pub(crate) struct AttemptLauncher {
 struct AttemptLaunch {
     attempt: ConnectAttempt,
     timeouts: ConnectTimeouts,
-    scope: LogContext,
+    log_context: LogContext,
     outcome: Sender<AttemptResult>,
     notify: Sender<()>,
 }
@@ -58,8 +58,13 @@ impl AttemptLauncher {
         let (outcome, receiver) = bounded(1);
         let name = format!("connect-{}", attempt.peer);
         let notify = self.notify.clone();
-        let launch =
-            AttemptLaunch { attempt, timeouts, scope: LogContext::current(), outcome, notify };
+        let launch = AttemptLaunch {
+            attempt,
+            timeouts,
+            log_context: LogContext::current(),
+            outcome,
+            notify,
+        };
         // `spawn` consumes its closure even if it fails, so give it a copy, and keep the original
         // for the standby thread.
         let copy = launch.clone();
@@ -75,7 +80,7 @@ impl AttemptLauncher {
 
 impl AttemptLaunch {
     fn run(self) {
-        let outcome = self.scope.within(|| self.attempt.run(self.timeouts));
+        let outcome = self.log_context.within(|| self.attempt.run(self.timeouts));
         // Sending fails if the server has stopped or has abandoned this attempt. The outcome is not
         // needed in either case.
         let _ = self.outcome.send(outcome);

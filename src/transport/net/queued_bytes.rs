@@ -71,15 +71,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bodies_are_held_up_to_the_limit() {
+    fn bodies_are_queued_up_to_the_limit() {
         let mut queued_bytes = QueuedBytes::new(100);
-        let mut guard = Vec::new();
+        let mut guards = Vec::new();
         for _ in 0..5 {
             if queued_bytes.admits(30) {
-                guard.push(queued_bytes.count(30));
+                guards.push(queued_bytes.count(30));
             }
         }
-        assert_eq!(guard.len(), 3);
+        assert_eq!(guards.len(), 3);
     }
 
     #[test]
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_dropped_body_all_are_dropped_until_nothing_is_held() {
+    fn after_a_dropped_body_all_are_dropped_until_nothing_is_queued() {
         let mut queued_bytes = QueuedBytes::new(100);
         let first = queued_bytes.count(30);
         let second = queued_bytes.count(60);

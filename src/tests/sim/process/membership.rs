@@ -5,7 +5,7 @@ use crossbeam_channel::bounded;
 use super::state::{Change, PeerRoute, PendingChange, Process};
 use crate::id::Pid;
 use crate::tests::sim::context::Context;
-use crate::threads::config_change::ConfigChange as ThreadChange;
+use crate::threads::config_change::ConfigChange;
 use crate::threads::{input, output};
 use crate::time::Time;
 
@@ -38,7 +38,7 @@ impl Process {
         // arrives, and for as long as its frames are accepted.
         self.list_counters(Some(peer));
         let (done, is_done) = bounded(1);
-        let mut change = ThreadChange {
+        let mut change = ConfigChange {
             removed: Vec::new(),
             senders: Vec::new(),
             receivers: Vec::new(),

@@ -13,7 +13,7 @@ use crate::id::IncarnationNumber;
 use crate::link::{LingerStage, OutgoingLink, PeerAvailability};
 use crate::tests::sim::audit::Awaited;
 use crate::tests::sim::context::Context;
-use crate::tests::sim::plan::{HEARTBEAT, LINGER, TIME_TO_STOP};
+use crate::tests::sim::plan::{HEARTBEAT, LINGER, TIME_TO_EXIT};
 use crate::threads::output::{AcknowledgedEnvelope, OutputThread};
 use crate::threads::stop::ending::Ending;
 use crate::time::Time;
@@ -79,11 +79,11 @@ impl Process {
                 waits.exits.clear();
             }
             // A drained process may take any time to exit, unless the slow exits of the peer's
-            // earlier processes have already blocked an outbox for longer than `TIME_TO_STOP`.
+            // earlier processes have already blocked an outbox for longer than `TIME_TO_EXIT`.
             let earlier = waits.exits.iter().filter(|(it, _)| Some(**it) != peer.process());
             let may_take_long = peer.has_begun_drain()
                 && peer.linger_stage(own_time) == LingerStage::Exiting
-                && earlier.map(|(_, time)| *time).sum::<Duration>() <= TIME_TO_STOP;
+                && earlier.map(|(_, time)| *time).sum::<Duration>() <= TIME_TO_EXIT;
             if may_take_long || waits.exiting.is_some() {
                 waits.exited_at = now;
             }

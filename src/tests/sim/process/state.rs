@@ -23,7 +23,7 @@ use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::mistakes::{Mistake, Url};
 use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::peer_state::PeerStates;
-use crate::threads::config_change::ConfigChange as ThreadChange;
+use crate::threads::config_change::ConfigChange;
 use crate::threads::input::{self, InputThread};
 use crate::threads::output::{self, OutputThread};
 use crate::threads::shared::SharedServerState;
@@ -73,7 +73,7 @@ pub(crate) struct Process {
     pub(super) waits: BTreeMap<Pid, PeerWaits>,
     pub(super) ran_at: Time,
     pub(super) shared: SharedServerState,
-    pub(super) changes: Sender<ThreadChange>,
+    pub(super) changes: Sender<ConfigChange>,
     pub(super) pending_change: Option<PendingChange>,
 }
 

@@ -122,7 +122,7 @@ impl Process {
                 let process = &self.receivers[&peer];
                 let endings = &audit.endings;
                 let stops =
-                    endings.draining.contains(process) || endings.stopping.contains(process);
+                    endings.draining.contains(process) || endings.shutting_down.contains(process);
                 stops && lacks_message(peer)
             }
             GiveUpCause::AwayPeer(peer) => !self.is_steadily_up(peer, now) && lacks_message(peer),

@@ -60,7 +60,7 @@ impl CallTable {
         let open = calls.map(|call| OpenCall {
             msg: call.msg.clone(),
             may_have_run: call.may_have_run(),
-            blocked_at: self.blocking_peer(call),
+            blocked_at: self.blocked_at(call),
         });
         open.collect()
     }
@@ -72,7 +72,7 @@ impl CallTable {
     }
 
     /// Returns the peer at which the queue of a call waits for capacity.
-    fn blocking_peer(&self, call: &Call) -> Option<Pid> {
+    fn blocked_at(&self, call: &Call) -> Option<Pid> {
         let queue = self.backlog.queues.get(&call.route).filter(|_| call.attempt.is_none())?;
         *self.backlog.parked.get(queue.first()?)?
     }

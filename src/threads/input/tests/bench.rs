@@ -102,13 +102,13 @@ impl Bench {
         let (frames, arrivals) = unbounded();
         let (calls_end, calls) = unbounded();
         let (interrupt, interruptions) = unbounded();
-        let (input_commands, control_end) = bounded(4);
+        let (input_commands, command_receiver) = bounded(4);
         let refused = RejectedConnection { reason: Rejection::UnlistedKey, address: None };
         let rejections = std::iter::repeat_n(refused, bounds.rejections).collect();
         let script =
             ScriptedReceiver { frames: arrivals, rejections, calls: calls_end, interruptions };
         input.frame_receiver = Box::new(script);
-        input.channels.input_commands = control_end;
+        input.channels.input_commands = command_receiver;
         Self {
             input,
             frames,

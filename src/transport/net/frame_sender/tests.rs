@@ -195,7 +195,7 @@ fn await_end(attempt: Option<&Receiver<AttemptResult>>) {
 
 #[test]
 fn a_slow_lookup_delays_neither_another_peer_nor_the_shutdown() {
-    within_bound("both outlets are closed", || {
+    within_bound("both frame senders are closed", || {
         let mut slow = Bench::new();
         slow.connect();
         let _unanswered = slow.expect_lookup();
