@@ -47,8 +47,9 @@ impl Endpoint {
         matches!(self, Self::Tcp { host: Host::All, .. })
     }
 
-    /// Returns this endpoint with `Host::All` replaced by `[::]`, which is how the field `listen`
-    /// names all addresses. Two endpoints can then be compared by where the server listens.
+    /// Returns this endpoint with `Host::All` replaced by `[::]`. Both mean that the server listens
+    /// on all addresses. Call this before comparing two endpoints, so that the two forms count as
+    /// equal.
     pub(crate) fn to_explicit(&self) -> Self {
         match *self {
             Self::Tcp { host: Host::All, port } => {

@@ -15,7 +15,8 @@ const FIRST_UNPRIVILEGED_PORT: u16 = 1_024;
 pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
     let mut kept = Vec::new();
     let mut ports = BTreeSet::new();
-    // The ports to fall back on if the system assigns none, or one that is already in `ports`.
+    // Fallback ports. The loop takes one of these if the system fails to assign a port, or assigns
+    // a port that is already in `ports`.
     let mut others = FIRST_UNPRIVILEGED_PORT..=u16::MAX;
     while ports.len() < usize::from(count) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();

@@ -43,9 +43,9 @@ fn no_inbox_grows_while_one_server_of_a_cycle_keeps_reading() {
     run_seeds(seed_count(500) / 50, |seed| {
         simulate(seed, Scenario::draw_slow_boss, |world| {
             let bytes = world.largest_backlog;
-            // The boss is the server that hands out the tasks. Until it has read its first result,
-            // deadlock detection can consider it stuck. The limit of an inbox (`WINDOW`) may
-            // therefore double once.
+            // Allow the limit of an inbox (`WINDOW`) to double once. Until the server that hands
+            // out the tasks has read its first result, it can look deadlocked, and the job resolves
+            // a deadlock by doubling that limit.
             assert!((WINDOW / 2..WINDOW * 3).contains(&bytes), "an inbox has held {bytes} bytes");
         });
     });

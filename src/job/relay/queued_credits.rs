@@ -26,8 +26,9 @@ pub(super) struct QueuedCredits {
     entered: u64,
     /// The position of each credit and the time at which it entered the outbox, oldest first.
     entries: VecDeque<(u64, Time)>,
-    /// For each peer, the newest credit that waits in the outbox. The entry is removed once the
-    /// relay has sent a copy through the peer's outbox for statuses.
+    /// For each peer, the newest credit message that waits in the server's outbox. The relay
+    /// resends it through `JobRelay::status_outboxes` if the server's outbox is blocked. The entry
+    /// is then removed, so that the credit is resent only once.
     newest: BTreeMap<Pid, QueuedCredit>,
 }
 
@@ -67,7 +68,8 @@ impl QueuedCredits {
         !self.newest.is_empty()
     }
 
-    /// Returns the credits that wait in a blocked outbox, each with its recipient.
+    /// Returns the credit messages to resend because the server's outbox is blocked: the newest one
+    /// for each peer. The list is empty unless a credit has waited there for `BLOCKED_AFTER`.
     pub(super) fn blocked(&self, now: Time) -> Vec<(Pid, Envelope)> {
         let is_blocked =
             self.entries.front().is_some_and(|&(_, since)| now - since >= BLOCKED_AFTER);

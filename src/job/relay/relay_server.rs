@@ -16,9 +16,9 @@ const CONTROL_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// A link counts as busy if it has at least this many unacknowledged bytes.
 ///
-/// While two outboxes send over one link, the link limits its bytes in flight to about this many,
-/// or more on a long path. If a link has fewer bytes in flight anyway, using a second outbox does
-/// not slow it down.
+/// The relay avoids resending credits over a busy link, because they would go through a second
+/// outbox. A link that serves two outboxes caps its bytes in flight at about this value (more if
+/// the latency is high). That cap slows down only a link that would otherwise exceed it.
 const BUSY_BYTES: u64 = 512 << 10;
 
 /// What the relay needs from a [`Server`] besides its mailbox. The simulation implements this

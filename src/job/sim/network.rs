@@ -51,10 +51,12 @@ struct Server {
     pid: Pid,
     incarnation: Incarnation,
     outbox: Receiver<Envelope>,
-    /// An envelope that was taken from `outbox`, but waits for a full stream. It blocks the outbox.
+    /// An envelope that was taken from `outbox`, but cannot be sent yet because the stream to a
+    /// recipient is full. The envelopes behind it wait too.
     deferred: Option<Envelope>,
-    /// One channel that replaces all of the relay's `status_outboxes`. That is enough, because
-    /// statuses never block each other.
+    /// The channel behind all of the relay's `status_outboxes`. A real server has one for each
+    /// peer. One is enough here, because the simulation never blocks a control message in this
+    /// channel.
     status_outbox: Receiver<Envelope>,
     inbox: Sender<Envelope>,
     event_sender: Sender<Event>,
@@ -76,8 +78,8 @@ struct Server {
 struct Stream {
     /// The packets in flight, each with its earliest time of arrival.
     queue: VecDeque<(Time, Packet)>,
-    /// When a slow link will have transmitted all packets in `queue`. Until then, the stream counts
-    /// as full.
+    /// The time at which the link finishes transmitting the packets in `queue`. Until then, the
+    /// stream counts as full. Only on a slow link can this time lie in the future.
     busy_until: Time,
     /// The last delivered packet and the process that received it, if its acknowledgement was lost.
     /// If the peer restarts, the new process receives the packet again.

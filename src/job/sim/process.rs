@@ -37,8 +37,8 @@ pub(super) struct Process<'a> {
     pub(super) has_begun: bool,
     pub(super) has_called_closure: bool,
     has_returned: bool,
-    /// The servers whose credit this process has ever waited for while its closure was stuck. A
-    /// closure is stuck if it is blocked in `send`, and does not read the messages in its inbox.
+    /// The servers that have ever blocked this process by granting it no credit, at a moment when
+    /// its closure was stuck. A stuck closure is blocked in `send`, and is not reading its inbox.
     pub(super) was_stuck_behind: BTreeSet<Pid>,
     /// The result of the simulated `Job::run`. `None` until that call has returned.
     pub(super) result: Option<JobOutcome>,
@@ -162,9 +162,9 @@ impl<'a> Process<'a> {
             return;
         }
         for server in self.scenario.pids() {
-            // Assume that a stuck server lacks credit for messages to itself. `may_send` cannot
-            // tell, because the turn that has just run has already resolved that deadlock by
-            // granting more credit.
+            // If the waiting message goes to this server itself, assume that it lacked credit.
+            // `may_send` no longer shows that: the relay has just had its turn, in which it noticed
+            // that it was waiting for itself, and granted itself more credit.
             let lacked_credit = server == self.pid || !self.protocol().may_send(server.into());
             if includes(self.pid, to, server) && lacked_credit {
                 self.was_stuck_behind.insert(server);

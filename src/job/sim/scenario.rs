@@ -41,8 +41,9 @@ pub(super) struct Scenario {
     /// Which servers are suspended, and when. During a suspension, none of the server's threads
     /// run, and no new process of it starts.
     pub(super) suspensions: Vec<(Pid, Range<Time>)>,
-    /// The longest error text that a status can carry, in bytes. This simulates a small
-    /// `max_message`: a status with a longer text is returned as too large.
+    /// The maximum length of the error text in a `JobStatus`, in bytes. The simulated server
+    /// rejects a status with a longer text as too large, as a real one with a small `max_message`
+    /// would.
     pub(super) max_reason: usize,
 }
 
@@ -50,8 +51,8 @@ pub(super) struct Scenario {
 pub(super) enum Expectation {
     /// All faults are harmless, such as an outage that ends in time, so every job must succeed.
     Success,
-    /// The given server has the only fault, and only in its first process. The errors of all other
-    /// servers must name that server, and a retry must succeed.
+    /// The scenario has a single fault, which strikes the first run of the given server. All other
+    /// servers must blame that server in their errors, and a retry of the job must succeed.
     Blame(Pid, Fault),
     /// There are too many faults to predict the outcomes.
     Anything,
@@ -198,8 +199,9 @@ impl Scenario {
         Self::without_faults(servers, random)
     }
 
-    /// Draws a pipeline whose source fails halfway, and cleans up slowly. The middle stage succeeds
-    /// with what it has got, and the sink runs out of messages.
+    /// Draws a pipeline of three servers. The first fails halfway, and is slow to report its error.
+    /// The second forwards the messages that it has received, and succeeds. The third expects more
+    /// messages, so it fails with a `RecvError`. The job must still blame the first.
     pub(super) fn draw_failing_pipeline(random: &mut Rng) -> Self {
         let [source, middle, sink] = [0, 1, 2].map(Pid::new);
         let to = |pid| vec![(Recipient::Peer(pid), 100); 10];

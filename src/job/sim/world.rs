@@ -288,8 +288,8 @@ impl<'a> World<'a> {
             let reader = self.partner(process, server);
             assert_eq!(reader.view(), process.view());
             assert_eq!(reader.closure.state, State::Succeeded);
-            // A closure reads without gaps, so counting its messages is enough to show that it has
-            // read all of them.
+            // It is enough to count the messages that the closure has read. The first check in this
+            // method, which runs for each process, already shows that a closure skips none.
             let all = self.scenario.messages_for(server);
             let wanted = match self.scenario.server(server).reading {
                 Reading::AtMost(count) => count.min(all),

@@ -19,7 +19,8 @@ pub(crate) struct ChecksumCache {
     /// The checksum of each piece, once it has been computed. `None` if the body's checksums are
     /// not cached.
     pieces: Option<Arc<[OnceLock<u32>]>>,
-    /// The index of the piece at which the body of this payload or fragment begins.
+    /// The index in `pieces` at which this payload's bytes begin. It is 0 for a whole payload. A
+    /// fragment shares `pieces` with the whole payload, and finds its own checksum at this index.
     #[cfg_attr(not(any(feature = "zmq", test)), expect(dead_code, reason = "TLS needs no sums"))]
     first: u32,
 }
@@ -33,7 +34,8 @@ impl ChecksumCache {
         Self { pieces: Some(pieces.collect()), first: 0 }
     }
 
-    /// Returns the cache for the bytes from `start` to `end` of a whole body of `len` bytes.
+    /// Returns the cache for a fragment that covers the bytes `start..end` of the body. `len` is
+    /// the length of the whole body. The result is `NONE` unless the fragment is exactly one piece.
     pub(super) fn slice(&self, start: usize, end: usize, len: usize) -> Self {
         let is_piece = start.is_multiple_of(PIECE) && end == len.min(start + PIECE);
         match u32::try_from(start / PIECE) {

@@ -37,11 +37,12 @@ impl IncomingLink {
         }
     }
 
-    /// Returns whether the peer has restarted or started late, and has not yet confirmed a frame
-    /// from this server.
+    /// Returns whether the peer has restarted or started late, and has not yet confirmed that it
+    /// hears this server.
     ///
-    /// This server gives up on a missing peer after a timeout. A restart alone does not reset that
-    /// timer, or an unreachable peer could keep this server waiting forever.
+    /// Such a peer still counts as away, so the time that this server waits for it keeps running.
+    /// Otherwise a peer that keeps restarting, but never hears this server, could keep this server
+    /// waiting forever.
     pub(crate) fn is_unreached_since_start(&self) -> bool {
         let Some(process) = &self.process else { return false };
         let is_late_or_restarted = self.detector.was_absent() || !self.replaced.is_empty();
@@ -97,9 +98,9 @@ impl IncomingLink {
         }
     }
 
-    /// Returns the condition of a peer that is heard, but does not confirm this server's frames. A
-    /// new process of the peer normally confirms nothing until this server has had time to connect
-    /// to it.
+    /// Returns the condition of a peer whose frames arrive, but do not confirm that it hears this
+    /// server. That is normal just after the peer starts or restarts, because this server must
+    /// first connect to it. The condition is `OneWay` only if the confirmation is overdue.
     fn unconfirmed_condition(&self) -> PeerCondition {
         if self.detector.lacks_confirmation() {
             PeerCondition::OneWay
