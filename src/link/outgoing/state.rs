@@ -46,10 +46,10 @@ impl LinkState {
             (Closing | ClosingBlocked, GoodbyeAcknowledged) => Closed,
             (Closing, PeerInboxClosed) => ClosingBlocked,
             (ClosingBlocked, PeerInboxOpen) => Closing,
-            // The peer's new process has not heard that no more messages follow, so tell it too.
+            // Only the peer's old process has received the goodbye. Send it to the new one too.
             (Closed, PeerRestarted) => Closing,
-            // No event undoes a removal. If the peer is added back to the configuration,
-            // `OutgoingLink::revive` creates a new link instead.
+            // Removing the peer closes the link from any state, and no `LinkEvent` reopens it. If
+            // the peer is added back, `OutgoingLink::revive` replaces the whole state.
             (_, Remove) => Closing,
             (state, _) => state,
         }

@@ -94,7 +94,8 @@ fn returned_envelopes_equal_the_sent_ones_but_are_addressed_to_the_peer() {
     });
 }
 
-/// The receiver may hold the whole batch, while the sender has already taken envelopes out of it.
+/// The receiver acknowledges envelopes by their slot (position) in a batch. Both servers must agree
+/// on the slots, even if the sender has since taken envelopes out of its copy of the batch.
 #[test]
 fn envelopes_keep_their_slots_when_others_are_taken_out() {
     for_each_seed(|rng| {

@@ -82,7 +82,7 @@ fn resending_starts_from_what_the_peer_has() {
     outgoing.handle_status(&partial_ack(3, 1, 200)).unwrap();
     sent_fragments(&mut outgoing, 4);
     outgoing.handle_reconnect();
-    // The peer received more of the earlier frames than it had acknowledged.
+    // After the reconnect, the peer reports 300 bytes instead of 200, so the resend starts there.
     outgoing.handle_status(&partial_ack(5, 1, 300)).unwrap();
     assert_eq!(sent_fragments(&mut outgoing, 5)[0], (1, 300, 100));
     // The peer has discarded some fragments, as it does when it switches to another process of this
@@ -150,7 +150,8 @@ fn largest_batch_is_half_of_the_window_once_the_peer_is_up() {
     assert_eq!(outgoing.max_batch(at(2)), Some(outgoing.transmitter.congestion().bytes() / 2));
 }
 
-/// The first fragment would fit, but the peer needs space for the whole payload to accept it.
+/// The first fragment of the second payload would fit into the window. It must still wait, because
+/// the peer accepts a fragment only if it has space for the whole payload.
 #[test]
 fn a_payload_that_overfills_the_window_waits_until_the_peer_has_space_for_it() {
     let mut outgoing = with_small_frames();

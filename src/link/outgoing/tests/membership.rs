@@ -32,7 +32,8 @@ fn silent_peer_is_removed_without_a_frame() {
     assert_eq!(dropped(&mut outgoing), [ReturnReason::Removed]);
 }
 
-/// The link to a removed peer is kept for ever, in case the peer is added again.
+/// The link to a removed peer is kept for ever, in case the peer is added again. Any memory that
+/// its queues kept would therefore never be freed.
 #[test]
 fn removed_peer_keeps_no_memory_for_the_payloads_that_waited() {
     let mut outgoing = outgoing();
@@ -68,7 +69,8 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     assert!(frame.header.resumed && frame.payload == Payload::HEARTBEAT);
     outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 10_002), [0; 0], "the peer is not heard yet");
-    // The heartbeat has made the peer skip the dropped payloads.
+    // The link has dropped payload 1 and the goodbye, which was payload 2. The heartbeat above told
+    // the peer to skip both, so it now expects payload 3.
     outgoing.handle_status(&ack(10_003, 3)).unwrap();
     assert_eq!(sent(&mut outgoing, 10_004), [3]);
     outgoing.say_goodbye(ServerPhase::Finished);
@@ -77,7 +79,9 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     assert!(!goodbye.header.resumed && goodbye.payload == Payload::GOODBYE);
 }
 
-/// Only a frame of the mailbox's stream can cancel the goodbye, and the first one may be lost.
+/// Removing a peer sends it a goodbye. After the peer is added again, only a frame of the mailbox's
+/// stream can cancel that goodbye. The frame may be lost, so the link must repeat it even while
+/// another stream is busy.
 #[test]
 fn traffic_in_another_stream_does_not_hide_that_a_peer_was_added_again() {
     let mut outgoing = connected();
@@ -98,9 +102,9 @@ fn traffic_in_another_stream_does_not_hide_that_a_peer_was_added_again() {
     assert_eq!(announced_at, [100, 1_100, 2_100]);
 }
 
-/// If the peer has seen a later phase than that of a goodbye, it treats the goodbye as cancelled.
-/// So if the phase went back from `Finished` to `Running`, the peer would ignore the goodbye of the
-/// second removal.
+/// This server finishes, removes the peer, adds it again, and removes it a second time. The goodbye
+/// of the second removal must still carry the phase `Finished`. The peer has already seen that
+/// phase, so it would ignore a goodbye with the earlier phase `Running` as outdated.
 #[test]
 fn phase_does_not_go_back_when_a_peer_is_added_again() {
     let mut outgoing = connected();

@@ -22,7 +22,8 @@ fn oldest(outgoing: &OutgoingLink, millis: u64) -> Option<Duration> {
 /// Returns a link that has just measured its round trip.
 fn with_rtt() -> OutgoingLink {
     let mut outgoing = outgoing();
-    // The window is so large that filling it does not trigger a request for an acknowledgement.
+    // Use a large congestion window, so that one small payload fills too little of it to trigger a
+    // request for an acknowledgement.
     *outgoing.transmitter.congestion_mut() = CongestionWindow::new(FrameSizes::DEFAULT, 10_000);
     outgoing.handle_status(&ack(1, 1)).unwrap();
     assert_eq!(ack_requests(&mut outgoing, 2), [false]);

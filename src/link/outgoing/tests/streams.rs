@@ -27,7 +27,8 @@ fn streams_take_turns_frame_by_frame() {
     assert_eq!(sent[..4], [(MAILBOX, 100), (OTHER, 20), (MAILBOX, 100), (OTHER, 30)]);
 }
 
-/// On a slow link, a longer turn would delay the other streams by more than a fragment does.
+/// A stream may send several small frames in one turn, but only about as many bytes as one fragment
+/// holds. On a slow link, longer turns would keep the other streams waiting too long.
 #[test]
 fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     let frames = FrameSizes { min: 500, max: 500 };
@@ -44,8 +45,8 @@ fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     assert_eq!(sent, [small, small, small, small, fragment, small, small, small, small]);
 }
 
-/// On a slow line, each acknowledgement makes space for only one small frame, so a turn of many
-/// small frames would delay the other streams for very long.
+/// On a slow link, each acknowledgement frees space for only one small frame. If a busy stream kept
+/// its turn for many small frames, the other streams would wait for as many acknowledgements.
 #[test]
 fn a_small_frame_waits_for_only_one_frame_of_a_busy_stream() {
     let mut outgoing = connected();
@@ -69,8 +70,9 @@ fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
     assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 30), (StreamId::ANSWERS, 40)]);
 }
 
-/// If the probe ended early, the time spent behind the queued answers would be mistaken for the
-/// delay of the empty path.
+/// A probe shrinks the congestion window, to measure the transit time while the network's queues
+/// are empty. A message that travels behind many answers must not provide that measurement, because
+/// its transit time includes the wait behind them.
 #[test]
 fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     let answers = StreamId::ANSWERS;
@@ -122,7 +124,8 @@ fn a_gap_rewinds_one_stream_once_per_epoch() {
     assert_eq!(sent_on(&mut outgoing, 5), []);
 }
 
-/// No later frame reveals the loss of a stream's last frame, so only a reminder can.
+/// If a stream's last frame is lost, the peer notices that only through a reminder on the same
+/// stream. Frames of other streams do not reveal the loss.
 #[test]
 fn progress_in_one_stream_does_not_postpone_the_reminder_of_another() {
     let mut outgoing = connected();

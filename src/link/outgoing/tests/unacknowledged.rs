@@ -91,8 +91,9 @@ fn a_restarted_peer_gets_no_reply_from_a_batch_that_has_partly_entered_its_old_i
     }
 }
 
-/// An ending server asks in each turn which kinds of envelopes the peer lacks. Its windows can hold
-/// millions of envelopes, so scanning the batches would be too slow.
+/// While a server is ending, it checks in every turn which kinds of envelopes the peer still lacks.
+/// Scanning the batches would be too slow, because the windows can hold millions of envelopes. This
+/// test overwrites a batch's body, to show that the check does not read it.
 #[test]
 fn the_answers_do_not_need_the_bodies_of_the_batches() {
     let mixed = pack(&[ordinary(), reply(), heartbeat()]);
