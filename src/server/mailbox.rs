@@ -110,12 +110,12 @@ pub struct Mailbox {
     ///
     /// If you drop the inbox, the server notices only at its next attempt to deliver an envelope.
     /// The server then tells its peers. If the inbox holds a whole window of unread messages, the
-    /// server delays that attempt. The delay is somewhat longer than your recent pauses between two
-    /// reads.
+    /// server delays that attempt, because you may just be reading slowly. It waits somewhat longer
+    /// than you have recently paused between two reads.
     ///
-    /// A drop can also go unnoticed. Suppose that large unread messages fill the inbox to twice the
-    /// [window](crate::Builder::window) size. The server pauses delivery to bound its memory. If
-    /// you drop the inbox during this pause, the peers' outboxes stay blocked until you end the
-    /// server.
+    /// The server can also fail to notice that you have dropped the inbox. Suppose that large
+    /// unread messages fill the inbox to twice the [window](crate::Builder::window) size. The
+    /// server pauses delivery to bound its memory. If you drop the inbox during this pause, the
+    /// peers' outboxes stay blocked until you end the server.
     pub inbox: Receiver<Envelope>,
 }

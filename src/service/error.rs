@@ -25,13 +25,13 @@ pub struct ServiceError {
     /// are counted in the report, but not included, because they went to
     /// [`on_event`](crate::Service::on_event).
     pub report: Option<Box<FinalReport>>,
-    /// The [ordinary](Envelope::is_ordinary) messages on which a handler has failed, if it got them
-    /// after the service's first failure. They arrived before the messages in `unread`, and the
+    /// The [ordinary](Envelope::is_ordinary) messages that a handler got after the service's first
+    /// failure, and on which it failed too. They arrived before the messages in `unread`, and the
     /// handler may have done part of their work.
     ///
-    /// The messages that were in a handler at the first failure are missing, including the one that
-    /// caused it. The service copies no message before the first failure, so that a handler is the
-    /// only owner of a message's bytes.
+    /// The list lacks the message that caused the first failure, and any others that were being
+    /// handled at that moment. The service has no copies of those, because until the first failure
+    /// it lets the handler be the only owner of a message's bytes.
     pub failed: Vec<Envelope>,
     /// The ordinary messages that have stayed in the inbox, in order. They
     /// are acknowledged, so nobody will send them again.

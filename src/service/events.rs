@@ -30,8 +30,9 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
         Self { scope, task, handler, losses, undelivered }
     }
 
-    /// Reads the events until the closure of `run` has ended. Then drops the handler, which may own
-    /// the `Sender` of a channel. A thread that reads that channel could otherwise never end.
+    /// Reads the events until the closure of `run` has ended. Then drops the application's event
+    /// handler, because the handler may own the `Sender` of a channel that another task reads to
+    /// its end. That task, and so the stop, could otherwise never finish.
     pub(super) fn run(mut self) {
         let shared = self.scope.shared;
         let events = shared.server.events();
@@ -88,8 +89,8 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
 
     fn log(&self, event: &Event) {
         let line = match event {
-            // Do not log a return that the sender has asked for with `or_return`. For example,
-            // every heartbeat that the application sends to a dead peer would cause a line.
+            // Do not log envelopes with `or_return`, because the application expects them to come
+            // back. Otherwise each heartbeat that it sends to a dead peer would cause a line.
             Event::Returned { envelope, .. } if envelope.delivery.never_waits() => None,
             Event::Returned { .. } | Event::Missed { .. } => self.undelivered.admit(event),
             _ => Some(event.to_string()),

@@ -1,4 +1,5 @@
-//! The inbox as `serve` reads it. A stop can take out the questions, even while a handler is stuck.
+//! Wraps the inbox that `serve` reads, so that a stop can remove and decline the waiting questions,
+//! even while a handler is stuck.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,8 +47,8 @@ impl ServiceInbox {
     /// [`next`](Self::next), which also returns the messages in `kept`.
     #[inline]
     pub(super) fn try_next(&self) -> Result<Envelope, TryRecvError> {
-        // There is no need to look into `kept`. Only a sweep fills it, and a sweep leaves the
-        // channel empty for good, so no message in the channel can overtake a kept one.
+        // Skipping the messages in `kept` cannot change the order. Only `sweep` fills `kept`, and
+        // it leaves the channel empty for good. So while `kept` holds messages, `try_recv` fails.
         let _no_sweep = self.kept.lock();
         self.channel.try_recv()
     }

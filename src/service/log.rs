@@ -96,8 +96,8 @@ impl LogThrottle {
         if period.lines > LINES_PER_PERIOD {
             return None;
         }
-        // Escaping can lengthen the line, so shorten it afterwards. Shortening it beforehand as
-        // well only saves the time for escaping a huge text.
+        // The outer `shortened` enforces the limit, because escaping can lengthen the line. The
+        // inner one is an optimization, which avoids escaping a huge text.
         let line = shortened(escaped(shortened(line, MAX_LINE)), MAX_LINE);
         Some(if left_out > 0 {
             format!("{line} (after {left_out} such lines that were left out)")

@@ -72,7 +72,7 @@ pub struct Scope<'scope, 'env: 'scope> {
     pub asker: &'scope Asker,
     /// Reads the pids, the statistics and the state of each peer.
     pub monitor: &'scope Monitor,
-    /// Waits until messages have arrived.
+    /// Waits until the messages that you have sent have entered a peer's inbox.
     pub flusher: &'scope Flusher,
     pub(super) shared: &'scope SharedServiceState,
     threads: &'scope dyn ThreadSpawner<'scope>,
@@ -182,8 +182,9 @@ impl<'scope> Scope<'scope, '_> {
     /// thread.
     ///
     /// Nothing tells the thread to stop: the service waits for it, so it can finish its work. A
-    /// thread that empties a channel ends with that channel. Create the channel *within* the
-    /// closure of [`run`](crate::Service::run), whose return then drops the `Sender`:
+    /// thread that reads a channel ends once the channel is empty and disconnected. So create the
+    /// channel *within* the closure of [`run`](crate::Service::run). The `Sender` is then dropped
+    /// when the closure returns:
     ///
     /// ```no_run
     /// use std::fs::File;

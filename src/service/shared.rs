@@ -121,9 +121,10 @@ impl SharedServiceState {
 
     /// Joins the server, and returns the result of `run`.
     pub(super) fn shut_down(self) -> Result<(), ServiceError> {
-        // A plain `shutdown` does not count a returned message as lost if its event was read. But
-        // the service reads the events itself, if only to log them, so by default it needs the
-        // strict variant.
+        // If a `Returned` event was read, a plain `shutdown` assumes that the application has taken
+        // care of the message, and does not count it as lost. But a service reads the events even
+        // if it only logs them. So unless `allow_returned` applies, count every such message as
+        // lost.
         let ending = if self.allows_returned {
             self.server.shutdown()
         } else {

@@ -20,9 +20,9 @@ impl<'scope> IdleThread<'scope> {
     }
 }
 
-/// Starts threads in a [`thread::Scope`], and hides the scope's second lifetime, `'env`. That
-/// lifetime covers local variables of `Service::run`, so it cannot appear in the signature of
-/// `run`.
+/// Starts threads in a [`thread::Scope`]. This trait exists to hide the `'env` lifetime of
+/// `thread::Scope<'scope, 'env>`. The service's own `Scope` could not name that lifetime: `Scope`
+/// appears in the signature of `Service::run`, but the threads borrow local variables of `run`.
 pub(super) trait ThreadSpawner<'scope>: Sync {
     fn start_thread(&'scope self, name: &str) -> Result<IdleThread<'scope>, BoxError>;
 }

@@ -38,8 +38,8 @@ impl Stop {
     /// - Ctrl-C exits at once, with 130, if it comes at least a second after the first signal. That
     ///   loses the inbox as a crash does. Other signals after the first are ignored, because
     ///   wrappers such as `timeout` and `npm start` repeat them.
-    /// - A service with this stop exits the process if its stop has
-    ///   [given up](crate::Service#progress), and your code still runs. That also ends any other
+    /// - If a service with this stop [gives up](crate::Service#progress) on stopping gracefully,
+    ///   and your code keeps running, the service exits the process. That also ends any other
     ///   service in the process.
     ///
     /// In a container, call it before a slow setup, because process 1 misses the signals that it

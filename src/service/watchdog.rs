@@ -45,17 +45,20 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// questions when it gives up, and the server needs this time to send the declines.
 pub(crate) const LAST_DECLINES_TIME: Duration = Duration::from_millis(500);
 
-/// The last period in which tasks can end before they are reported as stuck. It begins when the
-/// drain times out, which makes every `send` and `ask` fail. If the application is still busy then,
-/// for example with its save, the period begins afterwards. The server needs the same time to send
-/// its last frames.
+/// How long the tasks get to return after the drain has timed out, before they are reported as
+/// stuck. The timeout unblocks them, because it makes every `send` and `ask` fail. The server needs
+/// just as long to send its last frames.
+///
+/// If `poll_stuck` grants the application extra time, for example to save its state, this period
+/// follows the extra time.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The state of the application's code.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ApplicationState {
-    /// The number of messages in the inbox, plus those in `ServiceInbox::failed`. A stop that gives
-    /// up empties the inbox, so only the failed messages count from then on.
+    /// The number of messages that wait in the inbox, plus those on which a handler has failed
+    /// (`ServiceInbox::failed`). When the stop gives up, the supervisor empties the inbox, so only
+    /// the failed messages count from then on.
     pub(crate) unhandled: usize,
     /// Whether `serve` runs, or the inbox holds messages.
     pub(crate) is_handling: bool,
@@ -75,8 +78,8 @@ pub(crate) enum WatchdogAlarm {
     SlowPeer(Pid),
     /// The stop gives up. The watchdog raises this alarm at most once.
     GiveUp(GiveUpCause),
-    /// The stop has given up earlier, and the application's code has now used up its time to
-    /// return.
+    /// The application's code is overdue. It gets a limited time to return after `GiveUp`, and that
+    /// time has just run out.
     Stuck,
 }
 
@@ -135,8 +138,8 @@ pub(crate) struct Watchdog {
     stalled_for: Duration,
     has_reported_slow_peer: bool,
     gave_up_at: Option<Duration>,
-    /// The last time at which `poll_stuck` granted the application more time, for its save or for a
-    /// handler that has kept failing.
+    /// When `poll_stuck` last extended the application's deadline to return. It does so while the
+    /// application saves its state, or while a handler that has failed before is still running.
     busy_at: Duration,
 }
 
@@ -231,10 +234,13 @@ impl Watchdog {
     }
 
     fn measure_peer(&mut self, application: ApplicationState, blocking_peer: &BlockingPeer) {
-        // `lasted` restarts after each delivery to the peer, so a later `began_at` shows progress.
-        // After a failure, deliveries count only while the service handles its inbox, or once all
-        // its tasks have ended. Otherwise a thread that sends without end could keep the failed
-        // service alive for ever, because there may be no one to kill it.
+        // `began_at` is when the current wait for the peer began. Each delivery to the peer ends a
+        // wait, so a `began_at` after `progressed_at` shows new progress.
+        //
+        // After a failure, a delivery counts as progress only while the service handles its inbox,
+        // or once all its tasks have ended. Otherwise a thread that never stops sending could
+        // prolong the stop for ever. A failed service stops without being told to, so there may be
+        // no one to kill it.
         let began_at = self.now.saturating_sub(blocking_peer.lasted);
         let counts = !application.has_failed || application.is_handling || application.has_ended;
         if counts && began_at > self.progressed_at {
@@ -253,8 +259,8 @@ impl Watchdog {
     }
 
     /// Returns a running peer that has blocked the stop for `SLOW_PEER_TIMEOUT`, so that the log
-    /// can warn of it. Returns a peer at most once, and only if the stop would wait for that peer
-    /// without a limit.
+    /// can warn that the stop may wait for ever. There is at most one such warning per stop. There
+    /// is none with a fixed timeout or after a failure, because the wait then has a limit.
     fn poll_slow_peer(
         &mut self,
         application: ApplicationState,
@@ -269,7 +275,9 @@ impl Watchdog {
         Some(slow.pid)
     }
 
-    /// Returns whether the application's code has just used up its time after the stop gave up.
+    /// Returns `true` in the step in which the application's code becomes overdue. After the stop
+    /// has given up, that code gets `LAST_DECLINES_TIME` plus `GRACE` to return. Without a fixed
+    /// timeout, it gets extra time while it saves its state, or while a failing handler still runs.
     fn poll_stuck(
         &mut self,
         step: Duration,
@@ -277,9 +285,10 @@ impl Watchdog {
         gave_up_at: Duration,
     ) -> bool {
         let may_save = application.is_signalled || self.now < gave_up_at + SAVE_TIMEOUT;
-        // A handler that has kept failing is likely to return soon, for example when its request to
-        // a database times out. Wait for it, because exiting the process would lose the messages
-        // that the error of `run` can hand to the application.
+        // Here `unhandled` counts only the messages on which a handler has failed. If there are
+        // any, the handler will probably soon fail on its current message too, for example when its
+        // database request times out. Wait for that, so that `run` can pass the failed messages to
+        // the application in its error. Exiting the process would lose them.
         let may_fail = application.unhandled > 0 && self.now < gave_up_at + NO_PROGRESS_TIMEOUT;
         let is_busy = application.is_saving && may_save || application.is_handling && may_fail;
         if is_busy && self.fixed_timeout.is_none() {
@@ -290,14 +299,16 @@ impl Watchdog {
     }
 }
 
-/// Returns the blocking peer by which the stop measures its progress. Chooses a peer that is away
-/// only if none of the blocking peers is up.
+/// Chooses the one blocking peer that the watchdog watches for progress. A peer that is away is
+/// chosen only if none of the blocking peers is up.
 ///
-/// While the application runs, chooses the peer that is up and has blocked the longest. Otherwise a
-/// thread that keeps sending to a healthy peer could hide a stuck peer.
+/// Among the peers that are up, the choice depends on the application. While the application runs,
+/// the peer that has blocked the stop for the longest time is chosen. Otherwise a thread that keeps
+/// sending to a healthy peer could hide a stuck peer.
 ///
-/// Once the application has ended, chooses the peer that is up and has blocked the shortest. Only a
-/// finite number of messages is left then, so the stop can wait as long as any peer takes them.
+/// Once the application has ended, the peer that has blocked the stop for the shortest time is
+/// chosen. Only a finite number of messages is left then, so the stop can wait as long as any peer
+/// takes them.
 fn deciding_peer(
     application: ApplicationState,
     blocking_peers: &[BlockingPeer],

@@ -185,8 +185,9 @@ fn fragmented(faults: Faults) -> Scope {
 }
 
 /// Returns the smallest scope in which the receiver can discard an envelope that it has reported as
-/// arrived. The first envelope fills the inbox, and the second waits for the inbox until the
-/// receiver removes the sender. The removal needs two more epochs than the default scope has.
+/// arrived. The first envelope fills the inbox, so the second arrives but has to wait. The receiver
+/// then removes the sender from its configuration, which discards the second envelope. This takes
+/// two more retransmission epochs than the default scope allows.
 fn revoking() -> Scope {
     Scope { envelopes: 2, epochs: 4, reads_at_once: false, ..scope(Faults::Removal) }
 }

@@ -86,13 +86,13 @@ impl<K: Send + 'static> Caller<K> {
     /// Starts a call that works like [`Asker::ask_any`]. This never blocks. The call's one result
     /// arrives in the [`Results`], together with `key`.
     ///
-    /// The callers of a server have at most 256 questions in flight to each peer, so that the peer
-    /// has space to queue their answers. The peer can still run out of that space, because large
-    /// answers that nobody waits for take some of it: answers to calls that have just timed out, or
-    /// to this server's previous process.
+    /// All `Caller`s of a server together have at most 256 questions in flight to each peer, so
+    /// that the peer has space to queue the answers. That space can still run out if the peer's
+    /// queue also holds large answers that nobody waits for. Those are answers to calls that have
+    /// just timed out, or to calls of this server's previous process.
     ///
-    /// Further questions wait, and their timeouts run meanwhile. The questions for one peer are
-    /// sent in the order in which their calls were started, even by different callers. Only a
+    /// Questions beyond the 256 wait, and their timeouts run meanwhile. The questions for one peer
+    /// are sent in the order in which their calls were started, even by different callers. Only a
     /// question from [`ask`](Asker::ask) can overtake them.
     ///
     /// A call keeps its message until it ends, and its answer until you take the result. To limit

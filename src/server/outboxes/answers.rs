@@ -52,8 +52,9 @@ impl AnswerOutbox {
         Self { channel, min_answers, queued: Mutex::default() }
     }
 
-    /// Queues the answer, unless the outbox already holds both `min_answers` answers and
-    /// `MIN_BYTES` bytes. Such a full outbox still accepts up to `SPARE_REFUSALS` refusals.
+    /// Queues the answer, unless the outbox is full. It is full if it holds at least `min_answers`
+    /// answers, and they total at least `MIN_BYTES`. A full outbox still accepts up to
+    /// `SPARE_REFUSALS` refusals.
     pub(crate) fn try_send(
         &self,
         mut answer: Envelope,

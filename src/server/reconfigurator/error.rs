@@ -55,8 +55,9 @@ pub enum ReconfigureError {
         /// Whether the running server refuses connections from public addresses.
         refuses_public: bool,
     },
-    /// The configuration belongs to another cluster. Servers with different names cannot talk, so
-    /// stop the traffic and wait until it has arrived, stop all servers, and only then start them.
+    /// The configuration belongs to another cluster. Servers with different cluster names cannot
+    /// talk to each other. To rename a cluster, first stop sending, and wait until all messages
+    /// have arrived. Then stop all servers, and only then start them again.
     #[error(
         "the configuration belongs to {}, but this server belongs to {}: to change the name of a \
          cluster, {RESTART_ALL}",
@@ -70,8 +71,9 @@ pub enum ReconfigureError {
         /// The name in the configuration, if there is one.
         listed: Option<String>,
     },
-    /// The change would switch encryption on or off. Servers with and without TLS cannot talk, so
-    /// stop the traffic and wait until it has arrived, stop all servers, and only then start them.
+    /// The change would switch encryption on or off. A server with TLS cannot talk to one without.
+    /// To switch, first stop sending, and wait until all messages have arrived. Then stop all
+    /// servers, and only then start them again.
     #[error("{}, {RESTART_ALL}", other_security(*.has_keys))]
     #[non_exhaustive]
     OtherSecurity {

@@ -1,5 +1,6 @@
-//! `tests/sim/long_stops.rs` runs the watchdog with real servers. These tests add the application's
-//! failures, its save, and fixed timeouts.
+//! Tests the watchdog alone. `tests/sim/long_stops.rs` already runs it with real servers, so these
+//! tests focus on other cases: an application that fails, one that saves its state, and a stop with
+//! a fixed timeout.
 
 use super::*;
 use crate::threads::stop::drain::PeerActivity::{self, Away, Running, Stopping};

@@ -64,17 +64,21 @@ impl Audit {
         self.require(report.undelivered == unacknowledged, "the final report is wrong");
         let loss = Loss::Unacknowledged { peer: Side::Receiver.pid(), count: unacknowledged };
         self.require(report.losses.contains(&loss) == (unacknowledged > 0), "the losses are wrong");
-        // A sender that is dropped or shut down may leave envelopes unacknowledged. With any other
-        // ending, it may do so only if its peer is lost. In these scopes, that happens only if the
-        // peer restarts and then hears nothing from the sender.
+        // The sender may end with unacknowledged envelopes in only two cases. Either the
+        // application has dropped it or shut it down, or the sender has given up on a lost peer. In
+        // this model, a peer can be lost only if it restarts and then never confirms that it hears
+        // the sender.
         let stops = matches!(report.ending, Some(Ending::Drop | Ending::Shutdown));
         let may_give_up = stops || report.is_peer_unreached_since_start;
         self.require(unacknowledged == 0 || may_give_up, "gave up on a peer that is up");
     }
 
-    /// Checks that the receiver's current process has received each envelope that became
-    /// acknowledged in a turn of the sender. Call this before [`observe`](Self::observe), and only
-    /// if all acknowledgements in that turn came from the receiver's current process.
+    /// Checks a turn of the sender: if the turn has marked an envelope as acknowledged, the
+    /// receiver's current process must have received that envelope. A delivery to an earlier
+    /// process is not enough.
+    ///
+    /// Call this before [`observe`](Self::observe), and only if all acknowledgements in that turn
+    /// came from the receiver's current process.
     pub(super) fn check_acknowledged_by_current_receiver(&mut self, effects: &Effects) {
         let Some(unacknowledged) = effects.unacknowledged else { return };
         let limit = self.acknowledged.max(self.expected[self.sender]);

@@ -1,5 +1,6 @@
-//! Checks liveness: from each state, the servers must recover once the network works. A thread runs
-//! only when its wait ends, so a lost wake-up fails the check.
+//! Checks liveness: from each state, the servers must recover once the network works. The check
+//! runs a thread only when a real thread would wake up, through an input or a timer. So if the code
+//! forgets to wake a thread, the check fails.
 
 use std::time::Duration;
 
@@ -64,7 +65,8 @@ impl Recovery {
         self.servers.iter().flat_map(|server| &server.output)
     }
 
-    /// Whether a server sends to the current process of its peer.
+    /// Whether the server `side` hears the current process of its peer, and therefore sends its
+    /// payloads to that process.
     fn hears_peer(&self, side: Side) -> bool {
         self.servers[side].heard_process() == Some(self.incarnations[side.other()])
     }

@@ -32,8 +32,9 @@ pub(super) struct Scope {
     /// Whether the receiver's application reads each envelope as soon as it enters the inbox.
     /// Otherwise reading is a step of its own, which can happen at any later time.
     pub(super) reads_at_once: bool,
-    /// The server whose link may leap (skip sequence numbers) once, if any. `Action::Tick` triggers
-    /// the leap by advancing the clock of that server's peer.
+    /// The server whose link may leap (skip sequence numbers) once, if any. A leap requires a frame
+    /// with a newer timestamp from the other server, so `Action::Tick` triggers it by advancing the
+    /// other server's clock.
     pub(super) leaps: Option<Side>,
     pub(super) faults: Faults,
 }
