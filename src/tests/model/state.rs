@@ -138,10 +138,12 @@ impl State {
     }
 }
 
-/// Returns whether the turn with these `effects` has sent all envelopes that have not arrived at
-/// the peer, or at least a fragment. `arrived` counts the envelopes that wait for the peer's inbox.
-/// If there are any, the turn must also request an acknowledgement, to learn whether the peer still
-/// has them.
+/// Returns whether the turn with these `effects` has resent everything that may have been lost.
+/// Sending one fragment also counts as a full resend.
+///
+/// `arrived` is the number of envelopes that have reached the peer, but not its inbox. They need no
+/// resend. But if there are any, the turn must request an acknowledgement, to learn whether the
+/// peer still has them.
 fn resends_all(effects: &Effects, arrived: u64) -> bool {
     let frames = || effects.frames.iter();
     let sent: u64 = frames().map(|frame| frame.payload.envelopes()).sum();

@@ -307,8 +307,9 @@ fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
     });
 }
 
-/// Server 1 still hears server 2 when the `OneWay` event is due. But server 1 is suspended, and can
-/// emit the event only after server 2 has long been silent. `PeerStates` checks the event.
+/// A `OneWay` event requires that the peer was heard recently. That holds for server 2 when the
+/// event becomes due, but server 1 is suspended at that time. When it resumes and emits the event,
+/// server 2 has been silent for longer. The checks in `PeerStates` must still accept the event.
 #[test]
 fn a_short_suspension_may_delay_a_one_way_event() {
     run_seeds(seeds(), |seed| {

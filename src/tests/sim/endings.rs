@@ -82,8 +82,9 @@ fn finish_waits_for_questions_and_or_return_only_until_the_peer_is_stuck() {
         assert!(world.audit.pending(id, TWO) > 0, "the peer is not stuck");
 
         end(world, ONE, Ending::Finish);
-        // Allow twice the linger time. An inbox that has reached its byte limit still accepts an
-        // envelope now and then, and that counts as progress.
+        // Allow twice the linger time, because the peer may not look stuck at once. An inbox at its
+        // byte limit still accepts an envelope now and then, to check whether the application has
+        // dropped the inbox. To server 1, that is progress.
         world.expect_within(LINGER * 2, |world| has_ended(world, ONE));
         let losses = &world.audit.endings.ended[&id].losses;
         assert!(!losses.iter().any(|loss| matches!(loss, Loss::Unacknowledged { .. })));

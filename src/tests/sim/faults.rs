@@ -23,7 +23,7 @@ pub(super) enum Fault {
     StopReading,
     /// The application drops its inbox.
     DropInbox,
-    /// The server leaves in order, and starts again later.
+    /// The application drops all its outboxes, so the server finishes. It starts again later.
     Leave,
     /// The application calls `finish`, whether or not it has dropped its outboxes.
     Finish,

@@ -52,7 +52,8 @@ fn plan(plan: Plan, rng: &mut Rng) -> Plan {
     }
 }
 
-/// Runs the scenario with a new process of server 1, to which no message has returned yet.
+/// Restarts server 1, and then runs the scenario. The new process has had no message returned to
+/// it, so no earlier loss can make its flushes fail.
 fn with_new_sender(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
     with_quiet_servers_of(plan, |world| {
         world.kill(ONE, NEVER);

@@ -88,8 +88,9 @@ impl Case {
             Ending::Panic => Some(LINGER),
             _ if self.drains && lacks_ordinary && is_heard => Some(DRAIN_TIMEOUT),
             _ if self.drains && lacks_ordinary => Some(detection_time + LINGER),
-            // The drain first waits one heartbeat interval for the deaf peer. Only then does the
-            // wait begin for that peer to confirm the last acknowledgement of server 1.
+            // Two waits add up here. Server 1 first waits one heartbeat interval for the deaf peer
+            // to take its messages. It then waits the linger time for that peer to confirm the last
+            // acknowledgement of server 1.
             Ending::Drop | Ending::Shutdown if self.drains && self.trouble == Trouble::Deaf => {
                 Some(HEARTBEAT + LINGER)
             }
@@ -164,8 +165,8 @@ impl Trouble {
         if self == Self::ShortLived {
             world.run_for(HEARTBEAT / 5);
         } else if world.rng.bool() {
-            // Leave a message for peers that are away. The process waits for them, and so takes
-            // seconds to exit.
+            // Broadcast a message just before the failure. The process then waits for its own peers
+            // that are away, and so takes seconds to exit.
             world.send(peer, message());
         }
         let ending = pick(&mut world.rng, &[Ending::Drop, Ending::Panic]);

@@ -286,8 +286,9 @@ fn a_peer_that_has_come_back_gets_calls_again() {
     assert_succeeds(site, |_| {});
 }
 
-/// Server 1 is dead, and a call to it has used up the two seconds for that peer. This must not
-/// shorten the wait for server 3, which gets two seconds in each of its restarts.
+/// During a stop, calls wait two seconds for a peer that is away. Here a call uses up that time for
+/// the dead server 1. Calls to server 3 must still wait the full two seconds in each of that
+/// server's restarts.
 #[test]
 fn calls_wait_two_seconds_in_each_absence_of_each_peer() {
     let site = &mut stop_with_tasks(10);

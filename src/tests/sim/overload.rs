@@ -11,7 +11,8 @@
 //! - beside floods to a slow reader, a message is overtaken only while it travels or awaits its
 //!   turn at the inbox, and answers keep the rate of the line ([`reader`]);
 //! - on a full line, each flood gets at least half of its share, light traffic waits for at most
-//!   three round trips through its queue, and a probe ends ([`line`]);
+//!   three round trips (including the time in the line's queue), and congestion control does not
+//!   get stuck in a probe ([`line`]);
 //! - events arrive in time under steady traffic, and so does a message whose only frame was lost
 //!   ([`events`]).
 //!
@@ -108,9 +109,10 @@ fn run_with_fault(cluster: &mut Cluster, line: Line, rng: &mut Rng) {
     lengthen(cluster, line);
 }
 
-/// Adds a little delay to all lines. Otherwise a frame could by luck match the shortest delay
-/// measured so far, which postpones or ends a probe of congestion control. On a real network, clock
-/// drift can prevent such a match.
+/// Adds a little delay to all lines, so that congestion control has to run its probes in full.
+///
+/// A probe is postponed or ended whenever a frame is as fast as the fastest one so far. That can
+/// happen by luck in the simulation, whereas on a real network, clock drift can prevent it.
 fn lengthen(cluster: &mut Cluster, line: Line) {
     cluster.set_lines(Line { round_trip: line.round_trip + ms(4), ..line });
 }

@@ -55,7 +55,7 @@ fn install_programs(world: &mut World, endings: &[Ending], slowness: Duration) {
     let shapes = [Shape::AllToAll, Shape::FanIn, Shape::FanOut, Shape::Pipeline];
     let shape = pick(&mut world.rng, &shapes);
     let last = world.plan.servers;
-    // Without large chunks, some servers accept only 120 bytes.
+    // Unless the plan has a `chunk` size, a server's limit on messages can be as low as 120 bytes.
     let largest = if world.plan.chunk.is_some() { 2_000 } else { 100 };
     for number in 1..=last {
         let own = world.rng.usize(..=MAX_MESSAGES);
@@ -129,9 +129,11 @@ fn with_short_faults(plan: Plan, rng: &mut Rng) -> Plan {
     // without a confirmation. That counts as an outage, in which an outbox rightly returns messages
     // unless it uses `OnOutage::Wait`.
     let on_outage = if plan.detours > 0 { Some(OnOutage::Wait) } else { plan.on_outage };
-    // Limit how late a server starts. Without `OnOutage::Wait`, an outbox returns messages once the
-    // peer is absent, after 5 s. With it, the limit is that the peer is lost after 10 s. A late
-    // start must also leave time for a cut of 2 s and the next heartbeat.
+    // Limit how late a server starts, so that no message for it is given up. With `OnOutage::Wait`,
+    // messages are given up after 10 s, when the server counts as lost. With other options, it can
+    // happen after 5 s, when the server counts as absent. The limit is lower than these times,
+    // because the test may also cut a route for 2 s, and contact resumes only with the next
+    // heartbeat.
     let waits = on_outage == Some(OnOutage::Wait);
     let longest_fault = Duration::from_secs(if waits { 6 } else { 3 });
     Plan { faults: vec![Fault::StopReading], longest_fault, on_outage, ..plan }
@@ -215,9 +217,9 @@ fn a_dropped_server_delivers_everything_to_a_reader_that_makes_progress() {
 }
 
 /// Returns whether `peer` may count the server `pid` as lost, although each restart of `pid` was
-/// quick. That is possible because a short-lived process does not end the absence of `pid`. To end
-/// it, the process must run long enough to make contact with `peer`, or receive a message from
-/// `peer`.
+/// quick. Several restarts can add up to one long absence, if `peer` does not notice the processes
+/// in between. A process counts as noticed if it has run long enough to make contact with `peer`,
+/// or has received a message from `peer`.
 fn was_away_for_the_linger_time(world: &World, pid: Pid, peer: Pid) -> bool {
     let three_round_trips = world.plan.delay * 6;
     let mut processes = world.audit.endings.ended.values().filter(|ended| ended.pid == pid);

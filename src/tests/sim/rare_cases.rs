@@ -213,8 +213,9 @@ fn a_call_to_a_closed_inbox_fails_at_once_although_the_last_frame_tells_of_a_rem
 
 #[test]
 fn questions_may_overtake_one_that_a_removal_has_withdrawn() {
-    // Adding the peer again gives it a new outbox for questions. The seed decides whether the
-    // output thread serves the old outbox before the new one has filled the window.
+    // A peer that is added again gets a new outbox for questions, while the withdrawn question
+    // stays in the old one. Try several seeds, because they decide which comes first: the output
+    // thread empties the old outbox, or a question from the new one fills the window.
     for seed in 0..8 {
         let mut world = connected(|plan, rng| Plan {
             window: Some(600),

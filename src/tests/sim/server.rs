@@ -65,8 +65,8 @@ pub(super) struct Server {
     pub(super) pace: Duration,
     /// When the application can take the next envelope.
     pub(super) busy_until: Time,
-    /// If the reader makes a call for each envelope that it reads, the index of the overload test's
-    /// flow that makes those calls.
+    /// `Some` if the reader makes a call for each envelope that it reads, as
+    /// `Cluster::ask_from_handler` arranges. The value is the index of the flow of those calls.
     pub(super) handler_calls: Option<usize>,
     /// Whether the reader is waiting for the answer to a call of the `handler_calls` flow.
     pub(super) is_asking: bool,
@@ -165,7 +165,8 @@ impl Server {
 
     pub(super) fn end(&mut self, ending: Ending) {
         if ending == Ending::Leave {
-            // Replacing the outbox drops it, which wakes the output thread.
+            // Drop the outbox by replacing it with a dummy. That would wake a real output thread,
+            // so make the simulated one due at once.
             self.mailbox.outbox = bounded(0).0;
             self.asker = None;
             self.output_wait.until = Time::START;

@@ -32,8 +32,9 @@ impl Link {
         others.any(|other| self.stream_of(*other) == self.stream_of(outbox))
     }
 
-    /// Checks an envelope that returned with `WindowFull`: another envelope must be pending in its
-    /// stream. Later envelopes of the same outbox do not count.
+    /// Checks that an envelope was rightly returned with `WindowFull`: some other envelope must be
+    /// pending in the same stream. Later envelopes of the same outbox do not count, because they
+    /// cannot have filled the window yet.
     pub(crate) fn check_stream_holds_another(&mut self, record: Record) {
         let outbox = self.entry(record).outbox;
         let stream = self.stream_of(outbox);

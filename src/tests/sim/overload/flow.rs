@@ -72,8 +72,8 @@ pub(super) struct Flow {
     measured_since: Time,
     /// When a message was last read or a call answered.
     progressed_at: Option<Time>,
-    /// How many envelopes had entered the inbox, up to and including the last message of this flow
-    /// that was read.
+    /// The position of this flow's last read message among all envelopes that have entered the
+    /// inbox, counted from 1. A new measurement moves it up to the inbox's newest envelope.
     last_position: usize,
     outcome: Outcome,
 }
@@ -212,7 +212,9 @@ impl Flow {
         self.outcome.longest_standstill = self.outcome.longest_standstill.max(standstill);
     }
 
-    /// Records that at least `ahead` envelopes enter the inbox before the oldest unread message.
+    /// Updates `most_overtakers` for this flow's oldest unread message. At least `ahead` envelopes
+    /// precede that message in the inbox. They count as overtakers only if they entered after the
+    /// message was sent, and after the flow's previous message.
     fn record_overtakers(&mut self, ahead: usize) {
         let Some(&entered) = self.unread.front() else { return };
         let overtakers = ahead.saturating_sub(entered.max(self.last_position));

@@ -78,7 +78,8 @@ pub(crate) struct Application {
 #[derive(Clone, Copy)]
 pub(super) struct Draining {
     pub(super) called_at: Time,
-    /// How long after `called_at` a call must still wait for a peer that is away.
+    /// For this long after the drain has begun, a remote procedure call must keep waiting for a
+    /// peer that is away. Afterwards, it may fail with `PeerGone`.
     pub(super) lingers_for: Duration,
     /// The deadline of the drain. The default stop of a service has none until its supervisor gives
     /// up.

@@ -128,7 +128,8 @@ impl Process {
         }
     }
 
-    /// Returns whether a rejected frame of `successor` arrived before the peer's last valid frame.
+    /// Returns whether a frame of `successor`, the peer's next process, has overtaken the last
+    /// valid frame of the peer. Only frames that were rejected for their cluster name count.
     pub(crate) fn saw_overtaking(&self, peer: Pid, successor: ProcessId) -> bool {
         let history = &self.link(peer).history;
         history.first_rejected_at.get(&successor).is_some_and(|at| *at < history.heard_at)

@@ -78,8 +78,9 @@ impl Process {
                 waits.lingered = Duration::ZERO;
                 waits.exits.clear();
             }
-            // A drained process may take any time to exit, unless the slow exits of the peer's
-            // earlier processes have already blocked an outbox for longer than `TIME_TO_EXIT`.
+            // An outbox may wait without a limit while a drained process of the peer exits. The
+            // exception is a crash loop, in which the exits of the peer's earlier processes have
+            // already blocked an outbox for longer than `TIME_TO_EXIT` in total.
             let earlier = waits.exits.iter().filter(|(it, _)| Some(**it) != peer.process());
             let may_take_long = peer.has_begun_drain()
                 && peer.linger_stage(own_time) == LingerStage::Exiting
@@ -101,9 +102,11 @@ impl Process {
         }
     }
 
-    /// Records when each peer last acknowledged a message. Ignores a process that was replaced or
-    /// has closed its inbox. For such a process, `acknowledged` can include the first part of a
-    /// batch, which the process acknowledged long ago.
+    /// Records when each peer last acknowledged a message.
+    ///
+    /// Ignores a process that was replaced or has closed its inbox. If such a process has taken
+    /// only the first part of a batch, the link adds that part to `acknowledged` now. But the
+    /// process may have taken it long ago, so it shows no recent progress.
     pub(super) fn handle_acknowledged(&mut self, acknowledged: &[AcknowledgedEnvelope], now: Time) {
         let arrived_at = self.suspensions.last_awake(now.saturating_sub(STATUS_DELAY));
         for link in self.output.logic.iter().flat_map(OutputThread::links) {
@@ -147,8 +150,8 @@ impl Process {
             promise(is_long_ago(began_at), "a drained server gives any peer the linger time");
             return;
         }
-        // No ending has to wait for a peer that is lost, except in the case of a drain, which was
-        // checked above.
+        // A peer that has been away for the linger time is lost, so the server may give up on it.
+        // Only a drained server may have to wait longer, and that was checked above.
         if waits.away_since.is_some_and(is_long_ago) {
             return;
         }
@@ -159,8 +162,9 @@ impl Process {
             // Only `finish` waits for a stopped peer.
             finishes || !peer.is_inbox_closed()
         } else {
-            // A peer that was never heard is exempt here. The tests in `endings.rs` check that an
-            // ending still tries to connect to it.
+            // The peer has all its messages, so only the goodbye may be missing. `finish` must
+            // deliver it, unless no frame of the peer has ever arrived. For such a peer, the tests
+            // in `endings.rs` check that an ending at least tries to connect.
             let lifecycle = link.lifecycle();
             let is_told = lifecycle.is_settled() && !lifecycle.awaits_successor(peer);
             let may_exit = !finishes || is_told || peer.process().is_none();

@@ -24,10 +24,12 @@ use crate::time::Time;
 
 pub(super) struct Supervision {
     supervisor: Supervisor,
-    /// The lowest number of envelopes in the inbox so far, which was reached at `handled_at`.
+    /// The fewest envelopes that the inbox has held since the stop began. `handled_at` is when this
+    /// number last fell.
     unhandled: usize,
     handled_at: Time,
-    /// When each peer last acknowledged something new. Every delivery changes one of these times.
+    /// When each peer last acknowledged something new, as of the supervisor's previous step. If any
+    /// of these times has changed by the next step, the stop has made progress.
     progressed_at: Vec<Time>,
     /// When the stop last had a reason to go on: the application had not ended the server yet, a
     /// running peer lacked a message, or `progressed_at` changed.
