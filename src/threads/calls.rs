@@ -91,9 +91,9 @@ impl SharedCallTable {
     /// at once, also without a result.
     pub(crate) fn abandon(&self, set: CallSetId) {
         // Lock the mutex directly, because `Self::lock` schedules calls when its guard is dropped.
-        // After `Results::detach`, this method runs while the result of the set's last call is
-        // being delivered. Scheduling at that point could end the last calls of further sets, and
-        // so enter this method recursively.
+        // Scheduling here could cause deep recursion. After `Results::detach`, it is the end of a
+        // set's last call that invokes this method. Scheduling could then end the last call of
+        // another detached set, which would invoke this method again, and so on.
         let mut next = self.table.lock().close_set(set);
         while let Some(newest) = next {
             let closures;
@@ -108,8 +108,8 @@ impl SharedCallTable {
         if self.lock().release(question) {
             return true;
         }
-        // Count the question as expired only if its deadline has passed. It may also have been
-        // closed because it has failed, or because its call sends a new question.
+        // The question is no longer open, but that need not mean that it has expired. Its call may
+        // have failed, or may have replaced it with a new question. So check the deadline.
         if QuestionId::of(question).deadline.has_passed(self.clock.now()) {
             self.counters.update(|stats| stats.expired_questions += 1);
         }

@@ -48,8 +48,8 @@ pub(super) struct World {
     strangers: Vec<Stranger>,
     /// When to start each server that is not running.
     starts: Vec<(Pid, Time)>,
-    /// The time of the last exit after the faults have ended. Servers that exit then do not start
-    /// again.
+    /// When a server last exited, counting only exits after the faults have ended. Such a server
+    /// normally does not start again, but its peers may still wait the linger time for it.
     last_exit: Option<Time>,
     /// The servers that started at least once.
     started: BTreeSet<Pid>,
@@ -183,8 +183,11 @@ impl World {
     }
 
     /// Removes each peer that would block an outbox for ever, as the documentation of `OnOutage`
-    /// advises. After the faults, two kinds of peers would do so. One has ended, and servers no
-    /// longer restart. The other has removed this server, which has not noticed.
+    /// advises. Once the faults are over, there are two such cases:
+    ///
+    /// - The peer has ended, and will not be restarted.
+    /// - The peer has removed the sending server from its configuration, and the sending server has
+    ///   not noticed.
     fn release_outboxes(&mut self) {
         for at in 0..self.processes.len() {
             for peer in self.processes[at].waits_for(self.now) {
@@ -449,9 +452,13 @@ impl World {
     /// those questions times out. Returns `None` while the peer's inbox has unread envelopes,
     /// because they may include such a question.
     ///
-    /// In a quiet world, those questions will never be answered, for one of three reasons. The peer
-    /// has ignored them, or its answers were too large. Or the peer dropped the answers when it
-    /// removed this server, and the goodbye that announced the removal was lost.
+    /// Once all traffic has settled, only a timeout can close such a question, because no answer
+    /// will come. There are three possible reasons:
+    ///
+    /// - The peer has ignored the question.
+    /// - The answer was too large.
+    /// - The peer dropped the answer when it removed `from` from its configuration, and the goodbye
+    ///   that announced the removal was lost.
     fn held_up_until(&self, from: &Process, peer: Pid) -> Option<Time> {
         let has_unread = self.newest(peer).is_some_and(|at| self.processes[at].has_unread());
         if has_unread { None } else { from.blocked_until(peer, self.now) }

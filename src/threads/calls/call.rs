@@ -33,7 +33,7 @@ pub(super) struct Call {
     pub(super) msg: Bytes,
     /// When the call times out. Repeating the question does not extend this time.
     pub(super) times_out_at: Time,
-    /// `times_out_at`, in the form in which the call's questions carry it.
+    /// The same time as `times_out_at`, encoded for the `msg_id` of the call's questions.
     deadline: QuestionDeadline,
     /// The question in flight, or `None` while the call waits in the backlog.
     pub(super) attempt: Option<CallAttempt>,
@@ -58,7 +58,8 @@ pub(super) struct CallAttempt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum OnAbsence {
     Wait,
-    /// The call waits only for a candidate that is [connecting](CallRoute::is_connecting).
+    /// The call fails at once, unless a candidate is still [connecting](CallRoute::is_connecting).
+    /// In that case, the call waits for the candidate.
     Fail,
 }
 
@@ -73,8 +74,9 @@ pub(super) struct CallRoute {
     /// list holds at most one process of each candidate.
     skipped: Vec<SkippedProcess>,
     pub(super) on_absence: OnAbsence,
-    /// Whether the call belongs to a set. This field keeps the calls of `ask`, which have a higher
-    /// priority, in separate queues, so that the head of each queue is also its oldest call.
+    /// Whether the call belongs to a set, rather than to `ask`. This field gives the two kinds of
+    /// calls different routes, and so different queues. In a shared queue, a call of `ask` would go
+    /// ahead of older calls, and the head would no longer be the queue's oldest call.
     has_set: bool,
 }
 
@@ -83,9 +85,11 @@ pub(super) struct CallRoute {
 struct SkippedProcess {
     peer: Pid,
     process: Incarnation,
-    /// The error to return if no other candidate is left, or `None` if the process has declined the
-    /// question. Once a process has declined, the call never asks it again, but may wait for that
-    /// peer's next process.
+    /// Why the question failed at this process. The call can fail with this error if no other
+    /// candidate is left.
+    ///
+    /// `None` means that the process has declined the question. The call never asks that process
+    /// again, but may wait for the peer's next process.
     error: Option<NoAnswer>,
     /// The [`Callee::session`] in which the process was skipped. A failure of the link may have
     /// caused `error`, so the error no longer applies once the peer has come up again.
@@ -175,8 +179,8 @@ impl CallRoute {
         self.skipped(pid, peer).is_none_or(|skipped| skipped.error.is_none())
     }
 
-    /// Returns whether the call has a candidate that it may still wait for. During a drain without
-    /// a fixed deadline, a candidate that has been absent for `PEER_RESTART_TIME` no longer counts.
+    /// Returns whether any candidate is still worth waiting for. While this server drains without a
+    /// fixed deadline, calls give up on a candidate that has been absent for `PEER_RESTART_TIME`.
     pub(super) fn expects_candidate(&self, peers: &Callees) -> bool {
         let mut awaited = self.candidates.iter().filter(|pid| self.waits_for(**pid, peers));
         awaited.any(|pid| peers.get(pid).is_some_and(|peer| peer.absent_for < PEER_RESTART_TIME))
@@ -191,13 +195,14 @@ impl CallRoute {
             let error = self.skipped(pid, peer).and_then(|skipped| skipped.error.clone());
             first_error.get_or_insert(error.or_else(|| peer.error_for(pid, call))?);
         }
-        // Prefer the error of the latest failed attempt, even if its peer has been removed from the
-        // configuration since.
+        // No candidate is worth waiting for. If a question of this call has failed, report the
+        // latest such error, even if that peer has since been removed from the configuration.
         let last_error = self.skipped.iter().rev().find_map(|skipped| skipped.error.clone());
         last_error.or(first_error).or_else(|| Some(NoAnswer::none_listed(own, &self.candidates)))
     }
 
-    /// Returns why a peer does not take the question, as far as the table of calls knows.
+    /// Returns why the peer `pid` does not take this call's question: it has finished, is stopping,
+    /// or has declined the question. Returns `None` if none of these applies.
     pub(super) fn condition(&self, pid: Pid, peers: &Callees) -> Option<PeerCondition> {
         let peer = peers.get(&pid)?;
         let has_declined = self.skipped(pid, peer).is_some_and(|skipped| skipped.error.is_none());
@@ -221,7 +226,7 @@ impl CallRoute {
 }
 
 impl CallAttempt {
-    /// Returns the error for a process that has gone.
+    /// Returns the error with which the call fails if the process that it asked has gone.
     pub(super) fn peer_gone(self) -> NoAnswer {
         NoAnswer::PeerGone { pid: self.peer, diagnosis: None, may_have_run: self.may_have_run }
     }

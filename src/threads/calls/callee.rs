@@ -34,19 +34,21 @@ pub(super) struct Callee {
     /// Identifies the latest period in which the peer has been up. The value changes each time that
     /// the peer comes up, even if its process is still the same.
     pub(super) session: u64,
-    /// The peer's process that is known to hear this server. Only this process gets questions. Any
-    /// other could stop without sending this server a last acknowledgement. This server would then
-    /// not know which questions were unread, and could not repeat them.
+    /// The peer's process that is known to hear this server. Only this process gets questions,
+    /// because a process that has not heard this server could stop without sending it a last
+    /// acknowledgement. This server would then not know which questions were unread, and so could
+    /// not safely ask them again.
     pub(super) confirmed: Option<Incarnation>,
     /// The peer's last process that has stopped taking questions because it drains or shuts down.
     /// The process may still be up, to send its last answers.
     pub(super) stopped: Option<Incarnation>,
-    /// The peer's last process that has closed its inbox without shutting down, for example because
-    /// it finishes.
+    /// The most recent process of the peer to close its inbox for a reason other than a shutdown,
+    /// for example because its application called `finish`.
     pub(super) closed: Option<Incarnation>,
-    /// The process that has closed its inbox or left for good, and the newest `CallId::serial` at
-    /// that time. No successor of that process is expected, so the calls up to that serial number
-    /// do not wait for this peer. The field is cleared when the peer comes up again.
+    /// Set when a process of the peer closes its inbox or leaves for good, so that no restart is
+    /// expected. Holds that process, and the newest `CallId::serial` at that time. The calls up to
+    /// that serial number were started earlier, and no longer wait for this peer. The field is
+    /// cleared when the peer comes up again.
     pub(super) final_process: Option<(Incarnation, u64)>,
     /// How long the peer has been absent during a drain without a fixed deadline. The peer counts
     /// as absent while it is not ready for questions, or is listed in `CallTable::unresponsive`.
@@ -144,8 +146,8 @@ pub(super) struct AdmittedQuestion {
 
 impl AdmittedQuestion {
     pub(super) fn send(self) {
-        // Sending fails only if the server is ending or has failed. In both cases, the server is
-        // about to end all calls.
+        // Sending fails only if this server is ending or has failed. The error can be ignored,
+        // because all open calls, including this one, are then about to fail.
         let _ = self.outbox.send(self.question);
     }
 }

@@ -14,14 +14,18 @@ use crate::message::Envelope;
 use crate::text::shortened;
 
 /// The bit of a question's number that marks an answer as a refusal or a decline. This build never
-/// sets the bit in a question. An older build may set it, and could then mistake a refusal for the
-/// answer to another call, but only if one of the two calls has stayed open for 2³¹ further calls.
+/// sets the bit in a question.
+///
+/// An asker that runs an older build may use all 32 bits. If two of its open questions differ only
+/// in this bit, it mistakes the refusal of one for the answer to the other. That happens only if a
+/// call stays open while 2³¹ further calls are made.
 pub(crate) const REFUSAL_BIT: u32 = 1 << 31;
 
 /// The longest reason, in bytes.
 const MAX_REASON: usize = 1024;
 
-/// The message that declines a question. It is not valid UTF-8.
+/// The message that declines a question. It is not valid UTF-8, so it cannot be confused with the
+/// reason of a refusal.
 pub(crate) const DECLINED: Bytes = Bytes::from_static(&[0xff]);
 
 /// What an answer says about its question.

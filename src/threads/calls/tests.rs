@@ -102,7 +102,9 @@ fn error(result: &Receiver<CallResult>) -> NoAnswer {
     result.try_recv().expect("the call has ended").unwrap_err()
 }
 
-/// If both copies left the outbox, the same process could get the question twice after a partition.
+/// The peer seems to go down while the question is still in the outbox. When the same process is
+/// back, as after a partition, the call puts a second copy into the outbox. If both copies were
+/// sent, that process could run the question twice.
 #[test]
 fn only_the_last_copy_of_a_repeated_question_leaves_the_outbox() {
     let bench = Bench::new();
@@ -139,7 +141,8 @@ fn a_call_that_outlasts_all_numbers_keeps_its_own() {
     let bench = Bench::new();
     let old_call = bench.ask(&[PEER]);
     let old_question = bench.send_one();
-    // Set the counter to the value that it would have after wrapping around in 2^31 further calls.
+    // Pretend that 2^31 further calls were made, so that the counter has wrapped around to the
+    // number of the old question.
     bench.table().next_number = QuestionId::of(&old_question).number;
     let new_call = bench.ask(&[PEER]);
 
@@ -148,8 +151,8 @@ fn a_call_that_outlasts_all_numbers_keeps_its_own() {
     assert!(new_call.is_empty());
 }
 
-/// `InboxClosed` can mean that the peer has removed this server, and the peer may have read the
-/// question just before.
+/// `InboxClosed` does not prove that the question is unread. The peer may have read it, and then
+/// removed this server from its configuration, which also causes `InboxClosed`.
 #[test]
 fn a_question_that_returns_from_a_closed_inbox_may_have_run() {
     let bench = Bench::new();
@@ -221,7 +224,7 @@ fn a_call_fails_if_the_process_that_declines_it_finishes_before_or_afterwards() 
     }
 }
 
-/// Advances this server's stop by [`PEER_RESTART_TIME`] while `PEER` is up, and then reports the
+/// Lets [`PEER_RESTART_TIME`] pass in this server's drain while `PEER` is up, and then reports the
 /// peer as gone. Returns whether a new call waits for the peer to restart.
 fn stop_waits_for_restart(bench: &Bench) -> bool {
     bench.table().advance_absences(PEER_RESTART_TIME);
@@ -363,7 +366,8 @@ fn blocked_calls_leave_a_replica_that_drains() {
     let bench = Bench::new();
     bench.bring_up(OTHER, FIRST);
     start_many(&bench, MAX_IN_FLIGHT + 1, &[PEER, OTHER]);
-    // The replica has read all its questions, so the drain frees no capacity.
+    // `PEER` has read all its questions, so they stay in flight, and it has no free capacity. The
+    // one blocked call must still be woken, and turn to `OTHER`.
     bench.table().handle_peer_stopping(PEER, FIRST, &[]);
     assert_eq!(bench.send_one().to, OTHER.into());
 }
@@ -380,8 +384,8 @@ fn blocked_and_new_calls_leave_a_replica_whose_inbox_is_closed() {
     assert_eq!(error(&result), NoAnswer::Returned { pid: PEER, reason, may_have_run: false });
 }
 
-/// Abandoned questions still count towards the limit, because the peer needs space for their
-/// answers too.
+/// The peer does not know that a call was abandoned, and still needs space for the answer. The
+/// question therefore keeps counting towards the limit on questions in flight.
 #[test]
 fn abandoned_questions_stay_in_flight_until_they_are_answered_but_are_never_repeated() {
     let bench = Bench::new();

@@ -19,9 +19,11 @@ pub enum FlushError {
     /// Some messages have not arrived yet. The timeout has cancelled none of them, so do not send
     /// them again. You can call `flush` again, which also waits for what was sent meanwhile.
     ///
-    /// If the error names no cause, the peer reads slowly, drains or is in a deadlock, or the link
-    /// has only just failed. Or your `tracing` subscriber blocks the server, in which case the call
-    /// gives up 1 s after its timeout.
+    /// If the error names no cause, one of these applies:
+    ///
+    /// - The peer reads slowly, drains or is in a deadlock.
+    /// - The link has only just failed.
+    /// - Your `tracing` subscriber blocks the server. The call then gives up 1 s after its timeout.
     #[error(
         "the flush to peer {pid} has timed out{}{}",
         name_blocker(*.blocked_by),
@@ -48,9 +50,10 @@ pub enum FlushError {
         /// The losses so far, with their counts.
         losses: Vec<Loss>,
     },
-    /// The server had [begun to end](crate::Flusher#when-the-server-ends) before the call. A `send`
-    /// that races with the end can succeed although its message is lost, so no flush can confirm
-    /// it. The result of `finish` or `shutdown` says what else was lost.
+    /// The server had [begun to end](crate::Flusher#when-the-server-ends) before `flush` was
+    /// called. A `send` at the moment when the server begins to end can succeed although its
+    /// message is lost, so a later flush cannot confirm that all messages have arrived. The result
+    /// of `finish` or `shutdown` says what else was lost.
     #[error("cannot flush to peer {pid}, because this server is ending or has ended")]
     #[non_exhaustive]
     Ended {
@@ -118,7 +121,8 @@ impl FinalFlushResults {
         self.0.get().is_some()
     }
 
-    /// Returns the result of a flush whose request the output thread has dropped.
+    /// Returns the result of a flush to `pid` that the output thread has left unanswered, because
+    /// the server is ending or has ended.
     pub(crate) fn result(&self, pid: Pid) -> Result<(), FlushError> {
         match self.0.get() {
             Some(FlushCutoff::OutboxClosed) => Err(FlushError::Ended { pid }),

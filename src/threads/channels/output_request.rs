@@ -11,9 +11,9 @@ use crate::threads::stop::ending::Ending;
 
 /// A request from the application to the output thread.
 ///
-/// Requests cannot pile up quickly. A thread that has requested a flush blocks until it gets the
-/// result, and gives up after a second at the earliest. Of each other kind, at most one request is
-/// queued at a time.
+/// Requests cannot pile up quickly. A thread that requests a flush blocks until it gets the result,
+/// or for at least a second if the output thread does not answer. Every other kind of request is in
+/// the queue at most once at a time.
 #[derive(Debug)]
 pub(crate) enum OutputRequest {
     Flush(FlushRequest),

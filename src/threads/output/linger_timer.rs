@@ -17,13 +17,14 @@ use crate::time::Time;
 pub(super) struct LingerTimer {
     linger: Duration,
     heartbeat: Duration,
-    /// The total time that the peer has spent in the stages `Exiting` (`exiting_for`) and `Away`
-    /// (`away_for`), not counting the current stage. Both totals are reset once the peer has been
-    /// present for the linger time.
+    /// `exiting_for` is the total time that the peer has spent in the stage `Exiting`, and
+    /// `away_for` the total in the stage `Away`. Neither includes the time since the peer last
+    /// changed its stage. Both totals are reset once the peer has been present for the linger time.
     exiting_for: Duration,
     away_for: Duration,
-    /// The peer's current process. `earlier_exits` is the part of `exiting_for` that the peer's
-    /// earlier processes have used.
+    /// The peer's current process. When it changes, `exiting_for` is copied to `earlier_exits`,
+    /// which thus says how long the peer's earlier processes took to exit. A large value reveals a
+    /// crash loop.
     process: Option<IncarnationNumber>,
     earlier_exits: Duration,
     stage: LingerStage,
@@ -72,10 +73,11 @@ impl LingerTimer {
         let is_in_crash_loop = self.earlier_exits >= self.time_to_exit();
         self.ends_at = match self.stage {
             LingerStage::Present => None,
-            // A peer that has drained may take any time to exit, so only this server's own drain
-            // limits the wait. If the two servers wait for each other, the peer logs that. Giving
-            // up here would not prevent a loss. The loss would only occur on this server, which
-            // nobody is watching, instead of on the peer that is being stopped.
+            // A peer that has drained may take any time to exit, so wait without a limit, unless
+            // this server is draining too. If the two servers end up waiting for each other, the
+            // peer logs that. Giving up on the peer would not prevent a loss, but only move it from
+            // the peer to this server. That is worse, because an operator watches the server that
+            // is being stopped, and not this one.
             LingerStage::Exiting if peer.has_begun_drain() && !is_in_crash_loop => Some(deadline),
             _ if was_over || peer.has_finished_and_closed() => Some(now),
             LingerStage::Exiting => Some(self.end_of_exit(peer, now).min(deadline)),
@@ -86,8 +88,9 @@ impl LingerTimer {
         self.is_over(now)
     }
 
-    /// Returns whether the peer has been present, or has been exiting, for at least
-    /// `PEER_RESTART_TIME`. A peer in a crash loop is assumed not to stay that long.
+    /// Returns whether the peer is `Present` or `Exiting`, and has been in that stage for at least
+    /// `PEER_RESTART_TIME`. This excludes a peer in a crash loop, which is assumed to change its
+    /// stage more often.
     pub(super) fn is_steadily_up(&self, now: Time) -> bool {
         self.stage != LingerStage::Away && now >= self.since + PEER_RESTART_TIME
     }
@@ -144,8 +147,10 @@ impl LingerTimer {
 
     /// Returns how long the outboxes wait for an exiting peer: 80 % of the linger time.
     ///
-    /// The wait must end before the peer's `shutdown` gives up, which happens after the linger
-    /// time. A much shorter wait would return messages during restarts that are merely slow.
+    /// The peer's `shutdown` may in turn be waiting for this server, and gives up after the full
+    /// linger time. The outboxes must stop waiting before then, so that the `shutdown` can still
+    /// succeed. But with a much shorter wait, messages would come back to the application during
+    /// restarts that are merely slow.
     fn time_to_exit(&self) -> Duration {
         self.linger - self.linger / 5
     }

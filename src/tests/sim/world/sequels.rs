@@ -1,4 +1,5 @@
-//! Faults that consist of several steps. Independent faults would rarely meet in these ways.
+//! Faults that consist of several steps, such as a crash loop. The steps are scheduled together,
+//! because independent random faults would rarely form these sequences.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,8 +50,9 @@ impl World {
         }
     }
 
-    /// Makes `peer` stop reading or cuts it off, and lets the server `pid` flood its outboxes. Then
-    /// schedules the ending of that server, and its suspension shortly afterwards.
+    /// Arranges for the server `pid` to be suspended while it is ending and still waits for `peer`.
+    /// First, `peer` stops reading or is cut off, and `pid` floods its outboxes. Two later steps
+    /// then end `pid` and, shortly afterwards, suspend it.
     pub(super) fn begin_suspended_ending(&mut self, pid: Pid, peer: Pid, until: Time) {
         let held_until = until + self.plan.longest_fault;
         if self.rng.bool() {

@@ -18,8 +18,8 @@ use crate::threads::calls::call::Call;
 pub(crate) enum QuestionLogEntry {
     /// A call has chosen a process for this question.
     Asked(Envelope),
-    /// The call with this message has withdrawn its question in order to ask again, because the
-    /// table considers that question not to have run.
+    /// A call will ask again, because the table has concluded that its previous question did not
+    /// run. The value is the call's message.
     Repeated(Bytes),
     /// An answer arrived, possibly after its call had ended.
     Answer(Envelope),

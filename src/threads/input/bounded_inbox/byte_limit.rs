@@ -66,9 +66,9 @@ impl ByteLimit {
         is_check_due && self.may_check_for_drop(channel)
     }
 
-    /// Returns whether memory allows a small message of `bytes` to pass the limit, as described at
-    /// `BoundedInbox::may_trickle`. Such messages may fill the inbox to 1.5 times the limit, which
-    /// leaves the space up to twice the limit for the drop checks.
+    /// Returns whether the inbox would stay within 1.5 times its limit if a message of `bytes`
+    /// entered. Only then may a small message bypass the limit: see `BoundedInbox::may_trickle`.
+    /// The space from 1.5 times to twice the limit is reserved for the drop checks.
     pub(super) fn admits_trickle(&self, bytes: usize) -> bool {
         (self.bytes + bytes) / 3 <= self.limit / 2
     }

@@ -18,10 +18,10 @@ const MIN_CHECK_DELAY: Duration = Duration::from_secs(1);
 /// a real drop. The schedule therefore adapts to the reader's pace.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DropCheckSchedule {
-    /// When the byte limit first blocked a payload after the application's last read, or `None` if
-    /// it has blocked none since that read.
+    /// When the reader's current pause began. A pause begins when the byte limit holds a payload
+    /// back, and ends when the application has read a whole payload. `None` between two pauses.
     paused_at: Option<Time>,
-    /// How long the application has read nothing, counted from `paused_at`.
+    /// How long the current pause had lasted at the last call of `poll`.
     pause: Duration,
     /// How long the application must read nothing before the next check is due.
     check_delay: Duration,
@@ -46,8 +46,8 @@ impl DropCheckSchedule {
     /// `None` if the delay is back at `MIN_CHECK_DELAY`, so that the schedule starts over.
     ///
     /// The new `check_delay` is at least 1.5 times the reader's last pause, so another pause of
-    /// that length causes no check. A check doubles `check_delay` and a read at most halves it, so
-    /// even with an irregular reader the checks cannot outnumber the reads for long.
+    /// that length causes no check. It is also at least half of the old delay. Each check doubles
+    /// the delay, so if checks outnumber reads, the delay grows and the checks become rarer.
     #[cold]
     pub(super) fn after_read(self) -> Option<Self> {
         let check_delay = (self.pause * 3 / 2).max(self.check_delay / 2);

@@ -160,7 +160,8 @@ fn ended(sequence: u64) -> FrameHeader {
     header
 }
 
-/// The peer's shutdown waits for a slow third server, so its next process cannot start yet.
+/// After its goodbye, the peer takes 2.5 s to exit, for example because it waits for a slow third
+/// server. It cannot restart before then, so the linger time of 3 s must count from its exit.
 #[test]
 fn the_time_to_restart_begins_when_the_shutdown_of_a_peer_is_over() {
     let mut bench = leaving();
@@ -212,7 +213,8 @@ fn a_peer_that_crashes_and_finishes_in_its_next_process_is_no_loss() {
     assert_eq!(bench.input.outcome.losses, []);
 }
 
-/// The peer is lost after 8 s. Its goodbye and its last frame then arrive together.
+/// The peer is silent at first, and so counts as lost after 8 s. After 10 s, its goodbye and its
+/// last frame arrive together, and show that it has finished sending.
 #[test]
 fn a_lost_peer_that_turns_out_to_have_finished_is_no_loss() {
     let mut bench = Bench::new(&Bounds::default());
