@@ -8,17 +8,17 @@ use std::sync::Once;
 /// keeps freed blocks up to this size for reuse.
 const LARGE_BLOCK_BYTES: usize = 4 * 1024 * 1024;
 
-/// Raises glibc's limits for returning memory to the system.
+/// Makes glibc keep more freed memory for reuse, instead of returning it to the system.
 ///
 /// A busy server constantly frees frame buffers, and allocates new ones a moment later. By default,
 /// glibc returns a freed block of more than 128 KiB to the system, and does the same with a large
 /// free area at the end of a heap. The next allocation is then slow, because the kernel has to zero
 /// every page again.
 ///
-/// glibc adjusts both limits dynamically (see `M_MMAP_THRESHOLD` in mallopt(3)). Once the process
-/// has freed a large block, glibc keeps all smaller blocks, and keeps up to twice that block's size
-/// at the end of each heap. So this function allocates and frees one large block. The function has
-/// no effect if the application has set the limits explicitly.
+/// The size limits for these two cases are dynamic (see `M_MMAP_THRESHOLD` in mallopt(3)). Once the
+/// process has freed a large block, glibc keeps all smaller blocks, and keeps up to twice that
+/// block's size at the end of each heap. So this function allocates and frees one large block. The
+/// function has no effect if the application has set the limits explicitly.
 pub(crate) fn keep_freed_memory() {
     static ONCE: Once = Once::new();
     if cfg!(target_env = "gnu") {

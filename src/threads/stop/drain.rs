@@ -13,8 +13,9 @@ use crate::message::Envelope;
 use crate::threads::timing::clock::FOREVER;
 use crate::time::Time;
 
-/// How long outboxes and calls wait for a peer each time that the peer goes away, during a drain
-/// without a fixed deadline. That is enough for a quick restart of the peer.
+/// The time that a draining server allows for a quick restart of a peer. Each time the peer goes
+/// away, outboxes and calls wait this long for it. This applies only to a drain without a fixed
+/// deadline.
 ///
 /// The wait must be short. When a whole cluster stops at once, each service waits this long before
 /// it saves its state, and a process manager could kill it meanwhile.
@@ -29,14 +30,15 @@ pub(crate) struct DrainDeadlines {
     /// Whether the drain was started with a timeout, which makes it a *fixed* drain. Any other
     /// drain gets a deadline only from `OutputRequest::LimitDrain`.
     pub(crate) is_fixed: bool,
-    /// When to stop waiting for a peer that was already away when the drain began. In a fixed
-    /// drain, outboxes and calls wait for no absent peer beyond this time, because the application
-    /// needs the rest of the timeout to handle its inbox. Under `OnOutage::Wait`, outboxes ignore
-    /// this time.
+    /// When to stop waiting for a peer that was already away when the drain began.
+    ///
+    /// In a fixed drain, this limit also applies to peers that go away later, and to both outboxes
+    /// and calls. The application needs the rest of the timeout to handle its inbox. Under
+    /// `OnOutage::Wait`, outboxes ignore this limit.
     pub(crate) lingers_until: Time,
-    /// An unused outbox, which keeps the server from finishing. The application may drop its
-    /// mailbox when the inbox ends. If that dropped the last outbox, the server would tell its
-    /// peers that it has finished for good.
+    /// An unused outbox, which ensures that at least one outbox stays open. Once all outboxes are
+    /// dropped, a server tells its peers that it has finished for good. That must not happen just
+    /// because the application drops its mailbox after the drain has closed the inbox.
     _placeholder: Sender<Envelope>,
 }
 
@@ -44,17 +46,20 @@ pub(crate) struct DrainDeadlines {
 #[derive(Debug, Default)]
 pub(crate) struct DrainWaits {
     pub(crate) blocking_peers: Vec<BlockingPeer>,
-    /// The peers that open calls wait for, as text for the log, such as "peer 3 and peer 4".
+    /// The peers for which unfinished calls are waiting. This is text for the log, such as "peer 3
+    /// and peer 4".
     pub(crate) called: Option<String>,
 }
 
-/// A peer that delays a draining server: an outbox, a flush or the server's ending has had to wait
-/// for the peer, and no message has entered the peer's inbox since.
+/// A peer that delays a draining server by not taking its messages.
 ///
-/// The peer still counts as delaying the server after the flush or the outbox has given up, because
-/// the application may be about to try again. Only a whole message ends the delay. An acknowledged
-/// fragment does not, because each process of a peer in a crash loop would acknowledge that
-/// fragment anew.
+/// The delay begins when an outbox, a flush or the server's ending has to wait for the peer. It
+/// ends when a message enters the peer's inbox, or when the peer has no message left to
+/// acknowledge.
+///
+/// The delay does not end when the flush or the outbox gives up, because the application may be
+/// about to try again. Nor does it end when the peer acknowledges only a fragment of a message,
+/// because a peer in a crash loop would acknowledge the same fragment after each restart.
 #[derive(Debug)]
 pub(crate) struct BlockingPeer {
     pub(crate) pid: Pid,
@@ -66,10 +71,10 @@ pub(crate) struct BlockingPeer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PeerActivity {
     Running,
-    /// The peer drains or shuts down, so only its next process can take a message.
+    /// The peer is draining or shutting down, so it takes no more messages until it has restarted.
     Stopping,
-    /// The peer is away. A peer also counts as away if it came back, or began to exit, less than
-    /// `PEER_RESTART_TIME` ago, because it may be in a crash loop.
+    /// The peer is away, or may be in a crash loop. A crash loop is suspected for
+    /// `PEER_RESTART_TIME` after the peer has come back or has begun to exit.
     Away,
 }
 

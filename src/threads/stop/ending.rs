@@ -23,10 +23,11 @@ use crate::time::Time;
 /// An uninformed peer would send those messages again after this server restarts.
 const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 
-/// How long an ending server may still wait for its peers when its drain has no time left, so that
-/// the peers get its last acknowledgement. Closing the connections can take another 500 ms.
-/// Together, the two times make up the one second by which a stop may exceed the timeout of its
-/// drain.
+/// How long an ending may wait for the peers even if the drain has already timed out. This gives
+/// the server's last acknowledgement time to reach them.
+///
+/// A stop may exceed the timeout of its drain by one second. This wait takes one half of that
+/// second, and closing the connections can take the other.
 const LAST_FRAMES_TIME: Duration = Duration::from_millis(500);
 
 /// The way in which the application ends a server. This can change while the server is ending:
@@ -112,8 +113,9 @@ pub(crate) struct EndingTimer {
     linger: Duration,
     heartbeat: Duration,
     began_at: Time,
-    /// When the output thread learned that this server's inbox is closed. The timeout described at
-    /// `MIN_CONFIRMATION_TIME` counts from this moment.
+    /// When the output thread learned that this server's inbox is closed. From then on, the peers
+    /// have a limited time to confirm this server's last acknowledgement: see
+    /// `MIN_CONFIRMATION_TIME`.
     inbox_closed_at: Option<Time>,
 }
 
@@ -122,8 +124,8 @@ pub(crate) struct EndingTimer {
 pub(crate) struct AwaitedPeer<'a> {
     pub(crate) link: &'a OutgoingLink,
     pub(crate) absence: AbsenceTimer,
-    /// Measures how long the peer has been silent, shutting down or without an open inbox. Unlike
-    /// `absence`, this timer ignores whether this server's frames reach the peer.
+    /// Runs while the peer is silent, is shutting down, or has no open inbox. Unlike `absence`,
+    /// this timer does not start merely because this server's frames fail to reach the peer.
     pub(crate) departure: AbsenceTimer,
     /// Whether an attempt to connect to the peer has failed since this server began to end.
     pub(crate) has_failed_to_connect: bool,
@@ -133,18 +135,22 @@ pub(crate) struct AwaitedPeer<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum WaitPolicy {
     NoWait,
-    /// Until the peer has acknowledged nothing new for a heartbeat interval.
+    /// Wait while the peer makes progress. Give up once a heartbeat interval passes without a new
+    /// acknowledgement.
     WhileMoving,
-    /// For the linger time, from the beginning of the ending.
+    /// Wait for the linger time, counted from the start of the ending.
     Linger,
-    /// Until the peer has acknowledged nothing new for the linger time.
+    /// Wait while the peer makes progress. Give up once the linger time passes without a new
+    /// acknowledgement.
     UntilStuck,
-    /// Until the peer is lost, which means that it has been away for the linger time. All shorter
-    /// waits also end when the peer is lost.
+    /// Wait until the peer is lost, which means that it has been away for the linger time. All
+    /// shorter waits also end when the peer is lost.
     UntilLost,
-    /// Until the peer has been silent, shutting down or without an open inbox for the linger time,
-    /// but at least for the linger time from the beginning of the ending. This is the only wait
-    /// that continues for a lost peer, which may be restarting at this moment.
+    /// Wait until both the ending and the peer's *departure* have lasted for the linger time. A
+    /// departure lasts while the peer is silent, is shutting down, or has no open inbox.
+    ///
+    /// Only this policy waits for a peer that is already lost, in case that peer is just
+    /// restarting.
     UntilDeparted,
 }
 
@@ -182,7 +188,8 @@ impl EndingTimer {
     }
 
     /// Returns the time at which the server will stop waiting for its peers, if nothing changes.
-    /// Call this only once the inbox is closed, because no server ends before its inbox.
+    /// Call this only after the inbox has closed, because a server must keep running while its
+    /// inbox is open.
     pub(crate) fn poll_end<'a>(
         &mut self,
         peers: impl Iterator<Item = AwaitedPeer<'a>>,
@@ -221,14 +228,14 @@ impl EndingTimer {
     fn wait_policy(&self, peer: AwaitedPeer<'_>) -> WaitPolicy {
         let link = peer.link;
         if link.peer().acknowledges_falsely() {
-            // A peer that acknowledges data that was never sent can stay up for ever without
-            // sending a valid acknowledgement, so the wait needs a fixed limit.
+            // The peer acknowledges data that was never sent. It might stay up for ever and never
+            // send a valid acknowledgement, so the wait needs a fixed limit.
             return WaitPolicy::Linger;
         }
         if self.is_graceful() && link.streams().has_unacknowledged_ordinary() {
-            // A drained server has handled messages that their senders will not resend. The
-            // messages that it has sent as a result are therefore worth a long wait, even for a
-            // peer that is stuck or is restarting at the same time.
+            // The unacknowledged messages may be the results of inputs that this server handled
+            // during its drain. Nobody will resend those inputs, so the results cannot be produced
+            // again. They are worth a long wait, even if the peer is stuck or restarting.
             return WaitPolicy::UntilDeparted;
         }
         if !link.streams().has_unacknowledged() && link.peer().process().is_none() {
@@ -256,12 +263,12 @@ impl EndingTimer {
             {
                 WaitPolicy::UntilLost
             }
-            // The remaining messages have `or_return`, or are responses to a peer that is away.
-            // They would not count as lost, so they do not justify a long stop, during which the
-            // peers cannot deliver their messages to this server.
+            // Each remaining message has `or_return`, or is a response to a peer that is away.
+            // Giving up on such a message does not count as a loss. So keep the wait short, because
+            // no peer can deliver messages to this server while it is stopping.
             _ if self.is_graceful() && streams.has_unacknowledged() => WaitPolicy::WhileMoving,
-            // Only the goodbye is left. Limit the wait, so that a peer that does not hear this
-            // server cannot use up the remaining time of the drain.
+            // Only the goodbye is unacknowledged. A peer that cannot hear this server will never
+            // acknowledge it, so limit the wait rather than use up the rest of the drain's time.
             _ if self.is_graceful() => WaitPolicy::UntilStuck,
             Ending::Drop => WaitPolicy::UntilStuck,
             Ending::Shutdown | Ending::Panic => WaitPolicy::Linger,
@@ -275,7 +282,8 @@ impl EndingTimer {
     }
 }
 
-/// Returns how long to wait for the messages or the goodbye that a peer has not acknowledged.
+/// Returns how long a peer is worth waiting for. That depends on what it has not acknowledged yet:
+/// messages, only the goodbye, or nothing.
 fn needed_wait(link: &OutgoingLink) -> WaitPolicy {
     let lifecycle = link.lifecycle();
     if link.streams().has_unacknowledged_worth_any_wait() {
@@ -289,9 +297,10 @@ fn needed_wait(link: &OutgoingLink) -> WaitPolicy {
     }
 }
 
-/// Returns whether the peer's current process may still acknowledge the outstanding messages or
-/// goodbye. A silent peer may only be cut off, so it is still expected to acknowledge messages, but
-/// not a mere goodbye.
+/// Returns whether to expect a further acknowledgement from the peer's current process.
+///
+/// If messages are unacknowledged, one is expected even from a silent peer, because the silence may
+/// be just a network fault. If only the goodbye is unacknowledged, the peer must still be heard.
 fn may_acknowledge(link: &OutgoingLink) -> bool {
     if link.streams().has_unacknowledged() {
         !link.peer().is_inbox_closed()

@@ -31,7 +31,7 @@ pub enum BusyPoll {
 const POLL_TIME: Duration = Duration::from_micros(250);
 
 /// If the last wait for work took at least this long, the thread does not poll during the next
-/// wait. Polling could not have shortened so long a wait to [`POLL_TIME`].
+/// wait. Polling shortens a wait somewhat, but a wait this long would still exceed [`POLL_TIME`].
 const LONG_WAIT: Duration = Duration::from_micros(600);
 
 /// What it costs to wake a thread.
@@ -40,9 +40,11 @@ const WAKE_UP_COST: Duration = Duration::from_micros(20);
 /// Polling may waste at most `1 / WASTE_DIVISOR` of the thread's time.
 const WASTE_DIVISOR: u32 = 128;
 
-/// The largest credit that the thread can build up, as polling time that it may waste. The credit
-/// keeps a brief delay on the machine from stopping the polling. No single poll is charged more
-/// than this amount, even if the process was suspended during the poll.
+/// The most polling time that the thread can save up as credit, and waste later. Without credit,
+/// one brief delay on the machine would make the thread stop polling.
+///
+/// This is also the most waste that a single poll can add to the account, even if the process was
+/// suspended during the poll.
 const RESERVE: Duration = Duration::from_millis(5);
 
 /// Decides whether an idle output thread polls for work or sleeps. While the thread polls, it
@@ -54,9 +56,11 @@ pub(crate) struct BusyPoller {
     since: Option<Time>,
     is_polling: bool,
     was_wait_short: bool,
-    /// The time from which the thread may poll again, which also serves as the account of waste and
-    /// savings. Wasted time moves it later, and saved time moves it earlier, each multiplied by
-    /// `WASTE_DIVISOR`. A time in the past is a credit.
+    /// The earliest time at which the thread may poll again.
+    ///
+    /// This field is also the account of waste and savings. A poll that wastes 1 ms moves it later
+    /// by `WASTE_DIVISOR` ms, and a poll that saves time moves it earlier by the same factor. While
+    /// it lies in the past, the thread has credit.
     may_poll_at: Time,
 }
 
@@ -123,9 +127,9 @@ mod tests {
             Self { poller: BusyPoller::new(mode), now: Time::after_start(SECOND) }
         }
 
-        /// Simulates one wait for work, and returns how long the thread has polled. The work
-        /// arrives after the time `awake` if the thread polls until then, and otherwise after the
-        /// time `asleep`.
+        /// Simulates one wait for work, and returns how long the thread has polled. The wait lasts
+        /// for `awake` if the thread polls throughout, and for `asleep` if the thread goes to
+        /// sleep.
         fn wait(&mut self, awake: Duration, asleep: Duration, each_yield: Duration) -> Duration {
             let began = self.now;
             while self.now - began < awake && self.poller.stays_awake(self.now) {

@@ -17,7 +17,7 @@ use crate::stats::ConnectionFailure;
 pub(super) enum AddressEvidence {
     /// Nothing listens at `::1`. That is normal, because a server at `localhost` uses `127.0.0.1`.
     Ipv6Loopback,
-    /// The address leads to this server, or to another one on this machine.
+    /// The address leads to a wrong server on this machine, possibly to this server itself.
     LocalServer,
     /// The peer was last found at this address, but the lookup no longer returns it.
     FormerAddress,

@@ -35,13 +35,12 @@ pub(crate) struct NetFrameSender {
     /// regular attempts do not wait for the search, because they must reveal a crash of the peer
     /// without delay.
     search: Option<Receiver<AttemptResult>>,
-    /// Receives the result of an attempt that was still running when `connect` started a newer one.
-    /// If there are several such attempts, this is the oldest.
+    /// Receives the result of the *replaced* attempt: one that was still running when `connect`
+    /// started a newer attempt. If several were replaced, only the oldest is kept.
     ///
-    /// The older attempt is kept because it finishes first if every DNS lookup is slow. Its
-    /// addresses may be outdated, though. So the newer attempt continues even after the older one
-    /// has connected. If the newer attempt connects to a different address, its connection replaces
-    /// the older attempt's.
+    /// When DNS is slow, the replaced attempt finishes first, so its connection is worth using. But
+    /// it may have connected to an outdated address. The newer attempt therefore keeps running. If
+    /// that one connects to a different address, the frame sender switches to the newer connection.
     replaced: Option<Receiver<AttemptResult>>,
     /// The time limits of the latest attempt.
     timeouts: ConnectTimeouts,
@@ -68,8 +67,8 @@ impl NetFrameSender {
 
     /// Takes the result of an attempt that has ended, and returns the event that it causes.
     fn poll_attempts(&mut self) -> Option<ConnectionEvent> {
-        // Ignore the failure of a search or of a replaced attempt, because it says nothing new
-        // about the peer.
+        // From the two extra attempts, `search` and `replaced`, take only a success. Their failures
+        // would add nothing to what the regular attempts report about the peer.
         if let Some(Ok((connection, candidate))) = take_result(&mut self.search) {
             self.result = None;
             return Some(self.adopt(connection, candidate));
@@ -77,8 +76,8 @@ impl NetFrameSender {
         if let Some(Ok((connection, candidate))) = take_result(&mut self.replaced) {
             return Some(self.adopt(connection, candidate));
         }
-        // A connection that exists while the newest attempt is running was made by the replaced
-        // attempt. Keep that connection, unless the newest attempt has connected to another
+        // Now check the newest attempt. If there already is a connection, the replaced attempt has
+        // made it. Keep that connection, unless the newest attempt has connected to a different
         // address.
         let is_connected = self.connection.is_some();
         match take_result(&mut self.result)? {

@@ -4,10 +4,10 @@
 //! address lacks this priority, so a flood of other connections could lock it out. To learn the new
 //! address, the server queries DNS when a connection comes from an unknown address.
 //!
-//! This server also queries DNS for its outgoing connection to the peer, but that is not enough.
-//! That query runs only after the old address has failed, and the peer may be locked out until
-//! then. And if a peer has removed this server from its configuration, this server does not connect
-//! to that peer at all.
+//! The server also queries DNS when it connects to a peer, but it cannot rely on those queries, for
+//! two reasons. First, they run only after the old address has failed, and the peer may be locked
+//! out until then. Second, they may never run, because a server does not connect to a peer that has
+//! removed it from the configuration.
 
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};

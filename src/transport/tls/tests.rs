@@ -143,8 +143,9 @@ fn a_connection_that_ends_after_its_bytes_is_closed_before_its_timeout() {
     assert_eq!(frame_receiver.poll_rejection(), None);
 }
 
-/// The frame sender in this test never connects, so only the incoming connection can cause the DNS
-/// lookup. A real server may not connect either, if the peer has ended.
+/// Connecting to the peer would cause a DNS lookup too. This test therefore never connects its
+/// frame sender, so that only the incoming connection can cause the lookup. That is realistic,
+/// because a server may stop connecting to a peer that has ended.
 #[test]
 fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     let keys = keyring();

@@ -59,7 +59,8 @@ pub(super) fn refuse_public_addresses(socket: &mut ZmqSocket, local: SocketAddr)
     Ok(())
 }
 
-/// Returns all admitted networks as an IPv6 socket sees them, where 10.0.0.1 is `::ffff:10.0.0.1`.
+/// Returns all non-public networks in IPv6 notation. The IPv4 networks are included in their mapped
+/// form, because an IPv6 socket sees a client at 10.0.0.1 as `::ffff:10.0.0.1`.
 fn ipv6_networks() -> impl Iterator<Item = (Ipv6Addr, u32)> {
     let mapping_bits = Ipv6Addr::BITS - Ipv4Addr::BITS;
     let mapped =
@@ -67,11 +68,12 @@ fn ipv6_networks() -> impl Iterator<Item = (Ipv6Addr, u32)> {
     NON_PUBLIC_IPV6.into_iter().chain(mapped)
 }
 
-/// Returns whether the filter is the reason why libzmq has failed to accept a connection.
+/// Given the `errno` of a connection that libzmq has failed to accept, returns whether the filter
+/// for public addresses has refused that connection.
 ///
-/// libzmq reports a filtered connection like any failure of `accept`, with an `errno` that is left
-/// over from some earlier call. So this function blames the filter unless `errno` is one of the
-/// errors with which `accept` really fails.
+/// libzmq has no error code for the filter. It reports a failure of `accept`, with a stale `errno`
+/// from some earlier call. So this function blames the filter for every `errno` except those with
+/// which `accept` can really fail.
 pub(super) fn has_refused(errno: i32) -> bool {
     let lacks_resources = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
     let client_has_gone = [Errno::CONNABORTED, Errno::PROTO, Errno::INVAL];

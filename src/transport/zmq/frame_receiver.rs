@@ -35,8 +35,9 @@ const CONNECTIONS_PER_PEER: usize = 3;
 /// How many connections are tolerated beyond those that the peers need, for example from servers
 /// that are not in the configuration yet. Any more cause a *sweep*, which closes all connections.
 ///
-/// The number is generous, because clients that reconnect would otherwise cause one sweep after
-/// another. On a network with very high latency, a sweep can make a peer seem down.
+/// The number is generous, so that sweeps are rare. With a tight limit, the extra clients would
+/// reconnect after each sweep, and cause the next one. Sweeps are not harmless: on a network with
+/// very high latency, one can make a peer seem down.
 pub(super) const SPARE_CONNECTIONS: usize = 256;
 
 /// The minimum time between two sweeps. (In a sweep, `limit_connections` closes all connections.)
@@ -152,14 +153,15 @@ impl ZmqFrameReceiver {
         Ok(Err(DecodeError::Parts))
     }
 
-    /// Lets libzmq accept connections again, if `limit_connections` has unbound the socket in order
-    /// to close all connections. The caller must call `receive` before it calls `wait` again.
+    /// Binds the socket again after `limit_connections` has unbound it, so that libzmq accepts new
+    /// connections. Does nothing if the socket is bound. Afterwards, the caller must call `receive`
+    /// before the next `wait`.
     fn resume_accepting(&mut self) -> io::Result<()> {
         if self.is_bound {
             return Ok(());
         }
-        // `try_clone` fails if the process has no free file descriptor. A later call of this method
-        // then succeeds, once libzmq has closed the old connections.
+        // If the process is out of file descriptors, `try_clone` fails, and the next call of this
+        // method tries again. Descriptors become free as libzmq closes the old connections.
         if let Some(Ok(duplicate)) = self.listening.as_ref().map(OwnedFd::try_clone) {
             self.socket.bind(&self.url, duplicate)?;
             self.is_bound = true;
@@ -211,7 +213,8 @@ impl FrameReceiver for ZmqFrameReceiver {
         if count > peers * CONNECTIONS_PER_PEER + SPARE_CONNECTIONS && now >= self.next_sweep {
             log!(warn, "connection", "too many connections are open: closing all", count = count);
             self.next_sweep = now + SWEEP_INTERVAL;
-            // New connections wait in the kernel's queue until libzmq accepts them again.
+            // While the socket is unbound, new connections are not refused. They wait in the
+            // kernel's queue until `resume_accepting` has bound the socket again.
             if mem::take(&mut self.is_bound) {
                 self.socket.unbind()?;
             }

@@ -99,8 +99,9 @@ fn a_timeout_does_not_name_a_third_peer_once_the_messages_have_left_the_outbox()
     assert_eq!(blocked_by, None);
 }
 
-/// The output thread starts a flush's timeout only when it takes the request, which can be well
-/// after the call. The caller must wait longer than the timeout to get the thread's error.
+/// A flush's timeout starts only when the output thread takes the request, which a busy thread does
+/// late. The caller of `flush` must therefore wait longer than the timeout. Otherwise it would miss
+/// the thread's error, which names the peer that blocks the flush.
 #[test]
 fn a_busy_output_thread_names_the_cause_of_a_timeout_before_the_caller_gives_up() {
     let mut server = server_with_two_peers();
@@ -116,7 +117,8 @@ fn a_busy_output_thread_names_the_cause_of_a_timeout_before_the_caller_gives_up(
     assert_eq!(blocked_by, Some(THIRD));
 }
 
-/// Opens an outbox with the stream of the questions or of the answers.
+/// Opens an outbox to `PEER`, like those that an `Asker` uses. `stream` selects whether it carries
+/// questions or answers.
 fn open_for_askers(server: &mut ServerParts, stream: StreamId) -> Sender<Envelope> {
     let (outbox, end) = crossbeam_channel::unbounded();
     server.output.intake.add(OutboxReceiver::new(end, Some(PEER), stream));
@@ -186,8 +188,8 @@ fn a_flush_waits_for_a_reply_although_the_payload_behind_it_has_become_empty() {
         replies.send(reply_of(vec![0; bytes].into())).unwrap();
         run(&mut server);
     }
-    // This ordinary message keeps the flush open until the peer is up and has announced its maximum
-    // message size.
+    // Send an ordinary message too, so that the flush is still waiting when the peer comes up below
+    // and announces its maximum message size.
     server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
     let flush = server.flusher.begin(PEER, Duration::MAX);
     run(&mut server);
@@ -234,7 +236,8 @@ fn a_failure_of_the_input_thread_releases_a_flush_and_fails_later_ones() {
     assert_eq!(server.flusher.flush(PEER, Duration::MAX), Err(FlushError::Ended { pid: PEER }));
 }
 
-/// The application has dropped its mailbox's outbox, so its server is about to end.
+/// Dropping the last outbox makes a server end. The test opens one new outbox just before the
+/// ending begins, and another just after.
 #[test]
 fn an_outbox_that_opens_as_the_server_ends_either_delivers_or_is_disconnected() {
     let (mut server, _departures) = server(1);
@@ -266,9 +269,11 @@ fn messages_that_are_discarded_at_the_end_fail_an_open_flush() {
     });
 }
 
-/// Calls `finish` during a flush, while four threads flood the outbox. Returns the result of the
-/// flush so far, and how many messages were discarded. Messages are discarded only if the threads
-/// win a real race, and send more than twice the outbox's capacity while it closes.
+/// Calls `finish` during a flush, while four threads flood the outbox. Returns the flush's result,
+/// if it has one yet, and the number of discarded messages.
+///
+/// That number depends on thread scheduling. It is zero unless the four threads manage to send more
+/// than twice the outbox's capacity while the outbox is being closed.
 fn finish_during_a_flush_and_a_flood() -> (Option<Result<(), FlushError>>, u64) {
     let (mut server, _departures) = server(20_000);
     let outbox = server.mailbox.outbox.clone();

@@ -52,8 +52,9 @@ impl Bench {
         }
     }
 
-    /// Lets the output thread exit, and returns its report's diagnosis for the peer. Asserts first
-    /// that the input thread has no diagnosis.
+    /// Lets the output thread exit, and returns the diagnosis that its final report gives for the
+    /// peer. First asserts that the input thread sees nothing wrong with the peer, so that any
+    /// diagnosis must come from the output thread.
     fn exit(self) -> Option<String> {
         assert_eq!(self.server.shared.counters.diagnose(PEER, self.now), None);
         let report = self.server.output.exit(self.now);
@@ -73,9 +74,9 @@ fn a_lost_peer_has_a_diagnosis_although_it_comes_up_as_the_thread_exits() {
     assert_eq!(bench.exit().as_deref(), Some(WITHOUT_CAUSE));
 }
 
-/// The two threads start the peer timeout at different times. The output thread counts from the
-/// last frame that the peer has received, and the input thread counts from the last frame that the
-/// peer has sent.
+/// The output thread can give up on a peer before the input thread reports it as down. The output
+/// thread counts the peer timeout from the last frame that the peer *received*. The input thread
+/// counts it from the last frame that the peer *sent*, which here is 800 ms later.
 #[test]
 fn without_a_linger_time_a_silent_peer_has_a_diagnosis_before_it_is_down() {
     let mut bench = Bench::new(Duration::ZERO);
@@ -88,8 +89,8 @@ fn without_a_linger_time_a_silent_peer_has_a_diagnosis_before_it_is_down() {
     assert_eq!(bench.exit().as_deref(), Some(WITHOUT_CAUSE));
 }
 
-/// After a drain, the linger time starts without waiting for the peer timeout, so it can expire
-/// before the input thread reports the peer as absent.
+/// After a drain, the output thread starts the linger time for a silent peer at once, not after the
+/// peer timeout. So it can give up on the peer before the input thread reports that peer as absent.
 #[test]
 fn after_a_drain_a_peer_has_a_diagnosis_although_it_comes_up_as_the_thread_exits() {
     let mut bench = Bench::new(ms(3_000));

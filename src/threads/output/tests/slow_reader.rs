@@ -14,8 +14,8 @@ struct Bench {
 }
 
 impl Bench {
-    /// Returns a server whose application has read one `Returned` event. The unread ones are at
-    /// their limit of 8 MiB.
+    /// Returns a server whose unread `Returned` events hold 8 MiB of messages, which is the limit.
+    /// Its application has read one such event so far.
     fn new(on_outage: OnOutage) -> Self {
         let limits = LinkLimits { on_outage, window: 1 << 20, ..LinkLimits::TEST };
         let options = ServerOptions { limits, outbox_capacity: 200, ..options() };
@@ -65,8 +65,9 @@ fn read_on_another_thread(bench: &Bench) {
     }
 }
 
-/// Acts as one thread that both sends and reads. It reads one event for every ten messages that it
-/// sends, so it reads none while the outbox is full.
+/// Simulates an application that sends messages and reads events on the same thread. It reads one
+/// event per ten messages sent. While the outbox is full, it cannot send, and so reads no events
+/// either.
 fn read_between_sends(bench: &Bench) {
     if bench.send() && bench.now.since_start().subsec_millis() == 0 {
         bench.read();

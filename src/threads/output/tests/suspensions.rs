@@ -1,11 +1,13 @@
-//! Tests a suspension of the process while a dropped server waits for its peer. One thread may read
-//! the clock before the suspension, and the other thread after it.
+//! Tests what happens if the process is suspended while the server is ending and waits for its
+//! peer. The server's two threads may then disagree about the time, because one has read the clock
+//! before the suspension, and the other after it.
 
 use super::*;
 
 const LINGER: Duration = ms(5_000);
 
-/// A dropped server, whose peer is heard all the time and reads only when a test tells it to.
+/// A server that is ending, because the application has dropped its handle. Its peer stays up, but
+/// acknowledges a message only when a test calls `report_read`.
 struct Bench {
     server: ServerParts,
     _departures: Departures,
@@ -43,7 +45,8 @@ impl Bench {
         self.feedback.send(PeerFeedback { peer: PEER, status }).unwrap();
     }
 
-    /// Runs a turn every 100 ms. Returns when the server has given up, if it has.
+    /// Runs the output thread every 100 ms, from `now` to `end`. Returns the time at which the
+    /// server gave up on its peer, or `None` if it is still waiting.
     fn run(&mut self, mut now: Time, end: Time) -> Option<Time> {
         while now <= end {
             self.report(now);
@@ -62,12 +65,14 @@ fn a_suspension_does_not_count_as_time_in_which_a_reader_was_stuck() {
     bench.report_read(at(4_000));
     assert_eq!(bench.run(at(4_000), at(6_000)), None);
     let gave_up_at = bench.run(at(60_000), at(70_000)).unwrap();
-    // The time for which the thread had planned to sleep does not count as part of the suspension.
+    // The suspension interrupted the linger time with 3 s left, so the server should give up at
+    // 63 s. It may do so earlier, because the suspension counts only from the time at which the
+    // thread had planned to wake up.
     assert!((at(62_000)..=at(63_000)).contains(&gave_up_at), "{gave_up_at:?}");
 }
 
-/// The input thread reads the clock before the suspension, and its status reaches the output thread
-/// after the suspension.
+/// The input thread reports the peer's progress just before the suspension. The output thread takes
+/// that status only afterwards, when its timestamp looks 56 s old.
 #[test]
 fn a_status_from_before_a_suspension_does_not_make_a_steady_reader_look_stuck() {
     let mut bench = Bench::new();

@@ -248,8 +248,9 @@ fn only_the_new_address_counts_once_the_name_has_moved() {
     }
 }
 
-/// Refused attempts reveal a crash, so the frame sender must report them without waiting for its
-/// search at the peer's other addresses.
+/// When the peer's last address refuses a connection, the frame sender searches the peer's other
+/// addresses in the background. It must report refusals without waiting for that search, because
+/// they may mean that the peer has crashed.
 #[test]
 fn a_slow_search_finds_the_peer_while_failures_at_its_last_address_are_reported() {
     let mut bench = Bench::new();
@@ -337,9 +338,9 @@ fn no_attempt_outlives_a_change_of_the_keys() {
     assert_eq!(bench.frame_sender.poll(Time::START), None);
 }
 
-/// If every address leads to a wrong server, the attempt connects to one of them again, as if there
-/// were no other address. That server can then report a rejection, so the mistake is visible on
-/// both sides.
+/// An attempt normally skips a wrong server quietly, and tries the next address. But if all
+/// addresses lead to wrong servers, the configuration has a mistake. The attempt then connects to
+/// one of them again, so that the server there rejects it and reports the mistake too.
 #[test]
 fn a_wrong_server_is_not_skipped_if_all_addresses_lead_to_wrong_servers() {
     let mut bench = Bench::new();

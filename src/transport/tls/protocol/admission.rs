@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use crate::transport::ACCEPT_TIMEOUT;
 
-/// Limits how much unused CPU time handshakes can save up for one burst. Handshakes may use only a
-/// share of the input thread's time, and can save up their share of this period. With a share of a
-/// tenth, for example, a burst can take 50 ms of CPU time.
+/// The period for which handshakes may use their CPU time budget in one burst. The budget is a
+/// share of the input thread's time. With a share of a tenth, for example, a burst can take a tenth
+/// of this period, which is 50 ms of CPU time.
 const BURST: Duration = Duration::from_millis(500);
 
 /// The most time that is charged for one handshake step to the CPU time budget for handshakes. A
@@ -34,9 +34,10 @@ pub(super) enum ConnectionOrigin {
 }
 
 impl ConnectionOrigin {
-    /// Returns the wall-clock time over which `slice` of CPU time must be spread to stay within
-    /// this origin's share of the input thread's time. The share is a quarter for handshakes from
-    /// the peers' addresses, and a tenth for handshakes from elsewhere.
+    /// Returns how long it takes to earn the CPU time `slice` for handshakes of this origin.
+    ///
+    /// Handshakes from the peers' addresses may use a quarter of the input thread's time, so they
+    /// earn 1 ms of CPU time every 4 ms. Handshakes from elsewhere may use a tenth.
     fn cost(self, slice: Duration) -> Duration {
         match self {
             Self::PeerAddress => slice * 4,

@@ -209,7 +209,8 @@ fn an_unauthenticated_alert_blames_no_key() {
     let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
     assert_eq!(client.mismatch(&error), None);
 
-    // An attacker on the path inserts the alert after the server proves its identity.
+    // An unencrypted alert must not be believed even after the server has proved its identity,
+    // because an attacker on the network path could have inserted it.
     let mut client = TlsClient::new(&bench.client_keys(), SERVER, &Endpoint::parse(URL)).unwrap();
     bench.acceptor.handle_connected(1, None, bench.now);
     let reply = bench.send(1, &client.take_output().unwrap());

@@ -39,9 +39,9 @@ fn an_interrupted_connection_does_not_look_lost() {
     });
 }
 
-/// A signal can interrupt a send only while libzmq calls `poll`, which it does at most once per
-/// millisecond. The test therefore also delays `poll`, so that an interruption can fall between a
-/// frame's header and its body.
+/// The test needs a signal to arrive between sending a frame's header and sending its body. A
+/// signal can interrupt a send only in `poll`, which libzmq calls at most once per millisecond. So
+/// the test also slows `poll` down, to make libzmq call it again for the body.
 #[test]
 fn interrupted_frames_arrive_whole_and_wake_the_frame_receiver() {
     with_system_faults(&["poll:delay:30", "poll:EINTR:30"], || {

@@ -6,7 +6,8 @@ use std::os::unix::net::UnixStream;
 use super::*;
 use crate::transport::zmq::frame_receiver::SPARE_CONNECTIONS;
 
-/// A frame receiver without peers, so that it tolerates exactly `SPARE_CONNECTIONS`.
+/// A frame receiver under test. It has no peers, so its connection limit is exactly
+/// `SPARE_CONNECTIONS`.
 struct Bench {
     frame_receiver: ZmqFrameReceiver,
     folder: TempDir,
@@ -46,10 +47,9 @@ impl Bench {
 
     /// Runs a `turn`, and checks that it closes none of `connections`.
     ///
-    /// libzmq closes connections in the background, so an immediate check could miss a sweep. This
-    /// method therefore opens one more connection after the turn, and adds it to `connections`.
-    /// libzmq accepts the new connection only after it has begun any sweep that the turn has
-    /// requested.
+    /// libzmq closes connections in the background, so an immediate check could miss a sweep. To
+    /// wait for libzmq, this method opens one more connection, and adds it to `connections`. If the
+    /// turn has requested a sweep, libzmq begins that sweep before it accepts the new connection.
     #[track_caller]
     fn assert_kept(&mut self, connections: &mut Vec<UnixStream>, now: Time) {
         self.turn(now);
