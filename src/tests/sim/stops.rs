@@ -226,9 +226,9 @@ fn a_drain_bounds_a_finish_that_is_under_way() {
     });
 }
 
-/// Server 2 only receives. It is draining and has an unread message when server 1 finishes, and its
-/// shutdown must report that message. So the inbox must not end just because server 1 has finished:
-/// a server reports no unread messages after such an end (see `Loss::Unread`).
+/// Server 2 only receives. It is draining and has an unread message when server 1 finishes. If its
+/// inbox then disconnected by itself, server 2 would assume that the application still reads the
+/// message, and would not report `Loss::Unread`. So the inbox must stay open until the shutdown.
 #[test]
 fn the_inbox_of_a_draining_sink_does_not_end_when_its_source_finishes() {
     with_quiet_servers(|world| {

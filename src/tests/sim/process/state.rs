@@ -239,7 +239,8 @@ impl Process {
         self.links[world.rng.usize(..self.links.len())].peer
     }
 
-    /// Wakes both threads, since one of them may wait for a channel that was dropped.
+    /// Wakes both threads, so that they notice what the application has just done, such as dropping
+    /// an outbox or starting a call.
     pub(super) fn wake_both(&mut self) {
         // Do not wake an input thread that has ended. It would stay due for ever, and virtual time
         // could not advance.
