@@ -61,7 +61,7 @@ impl<'scope, 'env> EventReader<'scope, 'env> {
         }
         match &mut self.handler {
             Some(handler) => {
-                drop(scope.shared.call_application(self.task, || handler(scope, event)))
+                drop(scope.shared.call_application(self.task, || handler(scope, event)));
             }
             None if is_loss => {}
             None => self.log(&event),

@@ -220,10 +220,10 @@ impl Watchdog {
     ) {
         match deciding {
             Some(blocking_peer) if blocking_peer.is_up() => {
-                self.measure_peer(application, blocking_peer)
+                self.measure_peer(application, blocking_peer);
             }
             None if !application.has_failed && !application.has_ended => {
-                self.record_progress(self.now)
+                self.record_progress(self.now);
             }
             _ => self.stalled_for += step,
         }

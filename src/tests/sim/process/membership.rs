@@ -62,7 +62,7 @@ impl Process {
                 ));
             }
             Change::Reroute(_) => {
-                change.rerouted.push((peer, self.link_mut(peer).open_frame_sender()))
+                change.rerouted.push((peer, self.link_mut(peer).open_frame_sender()));
             }
         }
         self.changes.send(change).unwrap();

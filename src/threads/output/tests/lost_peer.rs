@@ -22,7 +22,7 @@ impl Bench {
         let (server, _departures, arrivals) =
             assemble(options, crossbeam_channel::unbounded(), now);
         server.shared.peer_counters(PEER).update_observations(|observations| {
-            observations.set_url(&Endpoint::parse("db-2:4001"))
+            observations.set_url(&Endpoint::parse("db-2:4001"));
         });
         server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
         Self { server, _departures, arrivals, now }

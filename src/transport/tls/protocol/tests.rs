@@ -126,7 +126,7 @@ impl Bench {
                 AcceptorAction::Close(id) => self.closed.push(id),
                 AcceptorAction::Report(rejected) => self.reasons.push(rejected.reason),
                 AcceptorAction::LookUp(urls) => {
-                    self.looked_up.extend(urls.iter().map(|(peer, _)| peer))
+                    self.looked_up.extend(urls.iter().map(|(peer, _)| peer));
                 }
             }
         }
