@@ -8,7 +8,7 @@ use harness::{BOUND, poll, within_bound};
 
 use super::fixtures::{OWN, PEER, header, ms};
 use crate::link::LinkLimits;
-use crate::link::frame::{Frame, Payload, StreamId, StreamProgress};
+use crate::link::frame::{Frame, FrameHeader, Payload, StreamId, StreamProgress};
 use crate::time::Time;
 use crate::transport::{ConnectTimeouts, ConnectionEvent, zmq};
 use crate::{Config, Job};
@@ -22,8 +22,9 @@ fn a_false_acknowledgement_fails_the_job() {
     let run = thread::spawn(move || job.run(|_| Ok(())));
 
     let first = poll("a frame", || peer.frame_receiver.receive().unwrap(), Option::is_some);
-    let mut forged = header(1);
-    forged.acknowledgement.of = Some(first.unwrap().frame.unwrap().header.incarnation);
+    let first = first.unwrap().frame.unwrap().header;
+    let mut forged = FrameHeader { cluster: first.cluster, ..header(1) };
+    forged.acknowledgement.of = Some(first.incarnation);
     forged.acknowledgement.streams[StreamId::MAILBOX] =
         StreamProgress::up_to(header(1_000).position);
     let mut frame_sender = peer.dialer.frame_sender(OWN, config.endpoint(OWN).unwrap(), None);

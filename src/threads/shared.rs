@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::ClusterId;
 use crate::link::{LinkEnds, LinkLimits};
+use crate::server_kind::ServerKind;
 use crate::threads::calls::asker_tracker::AskerTracker;
 use crate::threads::calls::{CallLimits, SharedCallTable};
 use crate::threads::channels::flush::FinalFlushResults;
@@ -18,6 +19,7 @@ use crate::threads::reporting::rejections::RejectionReporter;
 pub(crate) struct ServerOptions {
     pub(crate) own: Pid,
     pub(crate) peers: Vec<Pid>,
+    pub(crate) kind: ServerKind,
     pub(crate) cluster: ClusterId,
     pub(crate) incarnation: IncarnationNumber,
     pub(crate) limits: LinkLimits,

@@ -238,13 +238,12 @@ fn a_long_error_is_shortened_to_fit_the_max_message_of_any_server() {
 
 #[test]
 fn a_max_message_that_no_status_fits_is_named() {
-    let error = within_bound("the job fails", || {
-        let cluster = Cluster::simulated(2);
-        let _peer = cluster.start(TWO);
-        let job = job(&cluster, ONE, []).options(|server| server.max_message(50));
-        fail_to_begin(job.timeout(DAY))
+    let errors = on_all(Cluster::simulated(2), |cluster, pid| {
+        fail_to_begin(job(cluster, pid, []).options(|server| server.max_message(50)).timeout(DAY))
     });
-    assert!(error.ends_with("raise `Builder::max_message` on all servers"), "{error}");
+    for error in errors {
+        assert!(error.ends_with("raise `Builder::max_message` on all servers"), "{error}");
+    }
 }
 
 #[test]

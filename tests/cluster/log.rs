@@ -61,12 +61,16 @@ pub fn await_warning(lines: &Receiver<Vec<u8>>, text: &str) -> String {
     }
 }
 
-/// Returns the warnings of losses that have been logged so far.
-pub fn loss_warnings(lines: &Receiver<Vec<u8>>) -> Vec<String> {
+/// Returns the warnings that have been logged so far.
+pub fn warnings(lines: &Receiver<Vec<u8>>) -> Vec<String> {
     let lines = lines.try_iter().map(|line| serde_json::from_slice::<Value>(&line).unwrap());
     let warnings = lines.filter(|line| line["level"] == "WARN");
-    let messages = warnings.map(|line| line["message"].as_str().unwrap().to_owned());
-    messages.filter(|message| message.contains("lost")).collect()
+    warnings.map(|line| line["message"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Returns the warnings of losses that have been logged so far.
+pub fn loss_warnings(lines: &Receiver<Vec<u8>>) -> Vec<String> {
+    warnings(lines).into_iter().filter(|message| message.contains("lost")).collect()
 }
 
 #[test]

@@ -25,6 +25,7 @@ mod mistakes;
 mod network;
 mod numbers;
 mod options;
+mod phases;
 mod questions;
 mod reconfigure;
 mod rules;

@@ -54,17 +54,25 @@ fn ask_and_finish_name_each_mistake() {
 #[test]
 fn a_job_names_each_mistake() {
     for_each_mistake(|mistake| {
-        let _others: Vec<_> = mistake.others.iter().map(start_server).collect();
-        let witness = &mistake.witness;
-        let config = Config::load(&witness.config).unwrap();
-        let run_job = || {
-            let job = Job::new(&config, witness.pid, []).timeout(Duration::from_secs(8));
-            let job = job.options(|server| configure(server, witness));
-            job.run(|_| Ok(())).unwrap_err().to_string()
+        let run_jobs = || {
+            thread::scope(|scope| {
+                // The others must outlast the witness, because their end changes its diagnosis.
+                for other in &mistake.others {
+                    scope.spawn(|| fail_job(other, Duration::from_secs(9)));
+                }
+                fail_job(&mistake.witness, Duration::from_secs(8))
+            })
         };
         // On a busy machine, the job can time out before it has the full diagnosis.
-        poll(&mistake.diagnosis, run_job, |error| error.contains(&mistake.diagnosis));
+        poll(&mistake.diagnosis, run_jobs, |error| error.contains(&mistake.diagnosis));
     });
+}
+
+/// Runs a job that must fail, and returns its error.
+fn fail_job(setup: &Setup, timeout: Duration) -> String {
+    let config = Config::load(&setup.config).unwrap();
+    let job = Job::new(&config, setup.pid, []).timeout(timeout);
+    job.options(|server| configure(server, setup)).run(|_| Ok(())).unwrap_err().to_string()
 }
 
 fn await_diagnosis(server: &Server, peer: Pid, wanted: &str) {

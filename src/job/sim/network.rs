@@ -4,6 +4,9 @@
 //! A restarted process may receive a message that its predecessor has already received, and a
 //! process that ends loses the messages that it has not delivered. A message for a full stream
 //! blocks its outbox.
+//!
+//! A service can have the port of a server that runs no job. It accepts connections, but exchanges
+//! no packet with a job, and shows only in the diagnosis.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,7 +18,7 @@ use fastrand::Rng;
 
 use crate::event::{Event, ReturnReason};
 use crate::id::{Incarnation, Pid};
-use crate::job::sim::relay_server::{LinkReport, ServerEnds, SimulatedRelayServer, diagnosis};
+use crate::job::sim::relay_server::{LinkReport, ServerEnds, SimulatedRelayServer};
 use crate::job::sim::scenario::{Fault, Scenario, includes, index, up_to};
 use crate::job::status::{ControlMessage, JobStatus};
 use crate::job::{LINGER, wire};
@@ -182,10 +185,18 @@ impl<'a> Network<'a> {
             for peer in self.scenario.pids().filter(|&peer| peer != pid) {
                 let outage = self.outage(pid, peer, now);
                 let is_cut_back = self.outage(peer, pid, now).is_some();
-                let refuses = outage.unwrap_or(!self.is_listening(peer));
+                let serves =
+                    !self.is_listening(peer) && self.scenario.server(peer).serves_without_job();
+                let refuses = outage.unwrap_or(!self.is_listening(peer) && !serves);
                 server.watch(peer, refuses, now);
-                let is_busy = now < server.streams[index(peer)][MAILBOX].busy_until;
-                server.links.borrow_mut()[index(peer)].is_busy = is_busy;
+                let is_reachable =
+                    outage.is_none() && !is_cut_back && !self.scenario.is_suspended(peer, now);
+                let mut links = server.links.borrow_mut();
+                let link = &mut links[index(peer)];
+                let met_for = link.service_met_for.map_or(Duration::ZERO, |time| time + step);
+                link.service_met_for = (serves && is_reachable).then_some(met_for);
+                link.is_busy = now < server.streams[index(peer)][MAILBOX].busy_until;
+                drop(links);
 
                 // Nothing reaches a peer that is not running, is cut off or is suspended. Also skip
                 // a quarter of the steps at random, to simulate slow connections.
@@ -293,10 +304,7 @@ impl Server {
 
     fn receive(&mut self, peer: Pid, packet: Packet) {
         match packet {
-            Packet::Envelope(envelope) => {
-                // Sending fails if the server runs no job, because it then has no relay.
-                let _ = self.inbox.send(envelope);
-            }
+            Packet::Envelope(envelope) => self.inbox.send(envelope).unwrap(),
             Packet::Gap(incarnation) => {
                 self.events.push_back(Event::Missed { peer, incarnation, count: 1 });
                 // Emit all pending events now, because the messages after a gap must never overtake
@@ -310,8 +318,7 @@ impl Server {
 
     fn emit_event(&mut self) {
         let event = self.events.pop_front().unwrap();
-        // Sending fails if the server runs no job, because it then has no relay.
-        let _ = self.event_sender.send(event);
+        self.event_sender.send(event).unwrap();
     }
 
     /// Postpones the server's timers by the length of a suspension, because a real server does not
@@ -346,7 +353,7 @@ impl Server {
         let is_silent = now >= detector.heard_at.min(detector.confirmed_at) + PEER_TIMEOUT;
         if detector.is_up && (has_crashed || is_silent) {
             detector.is_up = false;
-            let diagnosis = diagnosis(peer, None);
+            let diagnosis = LinkReport::default().diagnosis(peer);
             self.events.push_back(Event::Down { peer, incarnation, diagnosis });
         }
         let link = &mut self.links.borrow_mut()[index(peer)];

@@ -74,6 +74,9 @@ pub(super) struct Server {
     /// The fault of each of the server's processes, in the order in which they start. Processes
     /// beyond the end of the list have no fault.
     pub(super) faults: Vec<Option<Fault>>,
+    /// Whether a service has the server's port whenever no job has it: before the first job,
+    /// between two jobs, after the last one, and after a crash.
+    has_service: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -114,7 +117,7 @@ pub(super) enum Fault {
     KeepsOutbox,
     OtherOrder,
     NeverStarts,
-    /// The server starts as a plain `Server`, and never runs a job.
+    /// The server runs a service, and never starts its job.
     RunsNoJob,
 }
 
@@ -130,7 +133,8 @@ impl Fault {
             Self::Miscounts => "disconnected channel",
             Self::KeepsOutbox => "outlives",
             Self::OtherOrder => "the same configuration",
-            Self::NeverStarts | Self::RunsNoJob => "did not join",
+            Self::NeverStarts => "did not join",
+            Self::RunsNoJob => "runs no job",
         }
     }
 
@@ -461,6 +465,7 @@ impl Server {
             outbox_capacity: 2,
             speed: 10,
             faults: Vec::new(),
+            has_service: false,
         }
     }
 
@@ -500,7 +505,13 @@ impl Server {
             outbox_capacity: random.usize(1..5),
             speed: random.usize(1..12),
             faults: Vec::new(),
+            has_service: random.u8(..3) == 0,
         }
+    }
+
+    /// Returns whether a service has the server's port whenever no job has it.
+    pub(super) fn serves_without_job(&self) -> bool {
+        self.has_service || self.faults.contains(&Some(Fault::RunsNoJob))
     }
 }
 

@@ -108,12 +108,6 @@ impl<'a> World<'a> {
             return;
         }
         let fault = self.scenario.server(pid).faults.get(supervisor.starts).copied().flatten();
-        if fault == Some(Fault::RunsNoJob) {
-            // Give the plain server an incarnation that no job uses. The processes of jobs count up
-            // from 1.
-            let incarnation = incarnation(u64::from(u32::MAX - pid.as_u32()));
-            self.network.start(pid, incarnation, fault, &mut self.random);
-        }
         if fault.is_some_and(Fault::is_absence) {
             supervisor.starts_at = None;
             return;

@@ -16,7 +16,10 @@ use super::world::World;
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::OnOutage;
+use crate::link::frame::{ClusterId, Frame, FrameHeader, Payload};
 use crate::report::Loss;
+use crate::server_kind::ServerKind;
+use crate::tests::fixtures;
 use crate::threads::stop::ending::Ending;
 use crate::transport::memory::network::NetworkRoute;
 
@@ -42,10 +45,11 @@ enum Trouble {
     WrongUrl(Url),
 }
 
-const TROUBLES: [Trouble; 9] = [
+const TROUBLES: [Trouble; 10] = [
     Trouble::NotRunning,
     Trouble::Restarted(Mistake::ClusterName),
     Trouble::Restarted(Mistake::Key),
+    Trouble::Restarted(Mistake::RunsJob),
     Trouble::Suspended,
     Trouble::Partition,
     Trouble::Drops,
@@ -107,6 +111,7 @@ impl Trouble {
             Self::NotRunning => &["down: connections are refused", "has stopped", "has finished"],
             Self::Restarted(Mistake::ClusterName) => &["another cluster name"],
             Self::Restarted(Mistake::Key) => &["its key differs"],
+            Self::Restarted(Mistake::RunsJob) => &["runs a job"],
             Self::Suspended => &["it has fallen silent", "but nothing comes back"],
             Self::Partition => &["attempts to connect time out"],
             Self::Drops => {
@@ -130,6 +135,7 @@ impl Trouble {
         match self {
             Self::Restarted(Mistake::ClusterName) => Some("another cluster name"),
             Self::Restarted(Mistake::Key) => Some("does not list the key of this server"),
+            Self::Restarted(Mistake::RunsJob) => Some("runs no job"),
             _ => None,
         }
     }
@@ -360,6 +366,61 @@ fn the_mistake_of_a_peer_that_ended_long_ago_is_soon_named_on_both_sides() {
         world.run_for(PEER_TIMEOUT / 2);
         for (pid, peer) in [(ONE, TWO), (TWO, ONE)] {
             Trouble::Restarted(Mistake::ClusterName).check(&diagnose(world, pid, peer).unwrap());
+        }
+    });
+}
+
+#[test]
+fn the_job_of_a_peer_that_ended_long_ago_is_soon_named_on_both_sides() {
+    with_quiet_servers(|world| {
+        end_for_long(world);
+        world.mistakes.insert(TWO, Mistake::RunsJob);
+        world.start(TWO);
+        world.run_for(PEER_TIMEOUT);
+        assert!(diagnose(world, ONE, TWO).unwrap().contains("runs a job"));
+        assert!(diagnose(world, TWO, ONE).unwrap().contains("runs no job"));
+    });
+}
+
+/// Passes server 1 a heartbeat of an earlier process of server 2, which was of the other kind.
+/// Returns whether server 1 then believes that this process has taken the address of server 2.
+fn deliver_late_frame(world: &mut World) -> bool {
+    let header = FrameHeader {
+        cluster: ClusterId::new(None, ServerKind::Job),
+        from: TWO,
+        to: ONE,
+        incarnation: fixtures::process(1_000),
+        ..fixtures::header(1)
+    };
+    world.process(ONE).receive(Frame { header, payload: Payload::HEARTBEAT });
+    world.run_for(HEARTBEAT / 10);
+    let at = world.newest(ONE).expect("the server runs");
+    world.processes[at].diagnose(TWO, &world.audit).is_some_and(|it| it.is_of_other_kind())
+}
+
+/// A job gives up on a peer once the diagnosis names the other kind.
+#[test]
+fn frames_of_the_other_kind_explain_a_silence_only_if_they_keep_coming() {
+    with_quiet_servers(|world| {
+        Trouble::Suspended.begin(world);
+        world.run_for(SILENT_CONNECTION);
+        for _ in 0..8 {
+            assert!(!deliver_late_frame(world), "a burst counts");
+        }
+        world.run_for(HEARTBEAT / 2);
+        assert!(deliver_late_frame(world));
+    });
+}
+
+#[test]
+fn frames_of_the_other_kind_explain_no_silence_that_began_after_the_first_of_them() {
+    with_quiet_servers(|world| {
+        assert!(!deliver_late_frame(world));
+        world.run_for(HEARTBEAT * 2);
+        Trouble::Suspended.begin(world);
+        world.run_for(SILENT_CONNECTION);
+        for _ in 0..20 {
+            assert!(!deliver_late_frame(world));
         }
     });
 }

@@ -2,6 +2,7 @@
 
 use crate::id::Pid;
 use crate::link::frame::{ClusterId, Frame, FrameHeader, Payload};
+use crate::server_kind::ServerKind;
 use crate::tests::fixtures;
 use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::plan::{HEARTBEAT, NEVER};
@@ -13,6 +14,8 @@ pub(super) enum Mistake {
     ClusterName,
     /// The peers do not list the key of the process, so each handshake with the process fails.
     Key,
+    /// The process is the server of a job. Two servers with this mistake would talk to each other.
+    RunsJob,
 }
 
 /// The destination of the url that a process has configured for a peer.
@@ -43,7 +46,7 @@ impl Stranger {
         until: Time,
     ) -> Self {
         let header = FrameHeader {
-            cluster: ClusterId::new(Some("staging")),
+            cluster: ClusterId::new(Some("staging"), ServerKind::Standalone),
             from,
             to,
             incarnation: fixtures::process(id),

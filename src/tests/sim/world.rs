@@ -268,8 +268,11 @@ impl World {
             Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),
             Fault::Reroute => process.change(peer, Change::Reroute(Url::Right), self.now),
             Fault::Misconfigure => {
-                self.mistakes
-                    .insert(pid, pick(&mut self.rng, &[Mistake::ClusterName, Mistake::Key]));
+                let mut mistakes = vec![Mistake::ClusterName, Mistake::Key];
+                if self.plan.pids().next() == Some(pid) {
+                    mistakes.push(Mistake::RunsJob);
+                }
+                self.mistakes.insert(pid, pick(&mut self.rng, &mistakes));
                 if self.rng.bool() {
                     process.end_server(Ending::Shutdown, self.now);
                 } else {

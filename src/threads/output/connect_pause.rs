@@ -46,8 +46,8 @@ impl ConnectPause {
     /// Returns whether it is time for the next attempt.
     ///
     /// The pause ends early if this server rejects any frame or connection during it. Such a
-    /// rejection may mean that the peer has restarted with a wrong key or cluster name. Neither
-    /// server can diagnose that mistake until this server tries to connect.
+    /// rejection may mean that the peer has restarted with a wrong key or cluster name, or as the
+    /// other kind of server. Neither server can diagnose that until this server tries to connect.
     pub(super) fn is_over(self, link: &OutgoingLink, rejections: u64, now: Time) -> bool {
         now >= self.until || !link.peer().has_exited() || rejections > self.rejections
     }

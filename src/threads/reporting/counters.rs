@@ -1,11 +1,13 @@
 //! The counters behind [`Stats`], and the observations behind a [`Diagnosis`]. The input thread and
 //! the output thread both write them.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use crate::config::Config;
 use crate::diagnosis::{Diagnosis, Observations, PeerCondition, RejectedFrames};
 use crate::id::Pid;
+use crate::rejection::Rejection;
 use crate::stats::{PeerStats, Stats};
 use crate::sync::Mutex;
 use crate::time::Time;
@@ -21,7 +23,10 @@ pub(crate) struct ServerCounters {
     peers: RwLock<Vec<Arc<PeerCounters>>>,
     /// The most recent rejected frames that suggest a configuration mistake, but cannot be traced
     /// to a particular peer, such as frames from an unknown pid.
-    untraced: Mutex<Option<RejectedFrames>>,
+    untraced: Mutex<Option<RejectedFrames<Rejection>>>,
+    /// The frames that were dropped because only one of the two servers runs a job. `Stats` leaves
+    /// them out, because they are no fault.
+    frames_of_other_kind: AtomicU64,
 }
 
 /// The counters of one peer.
@@ -62,8 +67,14 @@ impl ServerCounters {
         change(&mut self.server.lock());
     }
 
+    pub(crate) fn count_frame_of_other_kind(&self) {
+        self.frames_of_other_kind.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns how many frames and connections were rejected, including the frames of the other
+    /// kind of server.
     pub(crate) fn rejections(&self) -> u64 {
-        self.server.lock().rejections.total()
+        self.server.lock().rejections.total() + self.frames_of_other_kind.load(Ordering::Relaxed)
     }
 
     fn read<T>(&self, look: impl FnOnce(&[Arc<PeerCounters>]) -> T) -> T {
@@ -117,7 +128,7 @@ impl ServerCounters {
         });
     }
 
-    pub(crate) fn record_untraced_rejection(&self, frame: RejectedFrames) {
+    pub(crate) fn record_untraced_rejection(&self, frame: RejectedFrames<Rejection>) {
         let mut untraced = self.untraced.lock();
         *untraced = Some(frame.merged_with(*untraced));
     }

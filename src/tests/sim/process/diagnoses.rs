@@ -31,10 +31,11 @@ enum Fact {
     OwnKey,
     OwnAddress,
     OtherClusterName,
+    OtherKind,
 }
 
 /// Phrases that can occur in a diagnosis, each with a fact that must then be true.
-const CLAIMS: [(&str, Fact); 8] = [
+const CLAIMS: [(&str, Fact); 12] = [
     ("accepts connections", Fact::Accepted),
     ("are refused", Fact::Refused),
     ("time out", Fact::Unanswered),
@@ -42,9 +43,13 @@ const CLAIMS: [(&str, Fact); 8] = [
     ("does not list the key", Fact::OwnKey),
     ("leads back", Fact::OwnAddress),
     ("another cluster name", Fact::OtherClusterName),
-    // Frames with another cluster name explain the peer's absence only if a server accepts
-    // connections at the peer's url.
+    ("runs a job", Fact::OtherKind),
+    ("runs no job", Fact::OtherKind),
+    // Rejected frames explain the peer's absence only if a server accepts connections at the peer's
+    // url.
     ("another cluster name", Fact::Accepted),
+    ("runs a job", Fact::Accepted),
+    ("runs no job", Fact::Accepted),
 ];
 
 /// Phrases that no diagnosis may contain, because they describe faults that the simulation never
@@ -60,7 +65,7 @@ pub(super) struct History {
     heard_at: Time,
     /// When the peer last heard the process, according to the accepted frames.
     confirmed_at: Time,
-    /// When the first frame of each process with another cluster name arrived.
+    /// When the first frame of each process with another cluster id arrived.
     first_rejected_at: BTreeMap<ProcessId, Time>,
 }
 
@@ -114,22 +119,25 @@ impl Process {
 
     /// Records that the input thread has read a frame that is not from the peer's current process.
     pub(super) fn handle_foreign_frame(&mut self, header: &FrameHeader, now: Time) {
+        let cluster = self.shared.options.cluster;
         let (peer, fact) = if header.incarnation.to_wire() == self.id {
             (header.to, Fact::OwnAddress)
-        } else if header.cluster != self.shared.options.cluster && header.from != self.pid {
-            (header.from, Fact::OtherClusterName)
-        } else {
+        } else if header.cluster == cluster || header.from == self.pid {
             return;
+        } else if header.cluster == cluster.of_other_kind() {
+            (header.from, Fact::OtherKind)
+        } else {
+            (header.from, Fact::OtherClusterName)
         };
         let history = &mut self.link_mut(peer).history;
         history.facts.insert(fact, now);
-        if fact == Fact::OtherClusterName {
+        if fact != Fact::OwnAddress {
             history.first_rejected_at.entry(header.incarnation.to_wire()).or_insert(now);
         }
     }
 
     /// Returns whether a frame of `successor`, the peer's next process, has overtaken the last
-    /// valid frame of the peer. Only frames that were rejected for their cluster name count.
+    /// valid frame of the peer. Only frames that were rejected for their cluster id count.
     pub(crate) fn saw_overtaking(&self, peer: Pid, successor: ProcessId) -> bool {
         let history = &self.link(peer).history;
         history.first_rejected_at.get(&successor).is_some_and(|at| *at < history.heard_at)
