@@ -10,9 +10,10 @@ use raft_cluster::{Config, Pid, PublicKey};
 use tempfile::NamedTempFile;
 
 use crate::edit;
+use crate::folder_lock::FolderLock;
 
-/// A configuration file, with edits that reach the disk at [`save`](Self::save). They keep all
-/// other bytes.
+/// A configuration file, with edits that keep all other bytes. Only [`update`](Self::update) writes
+/// them to the disk.
 #[derive(Debug)]
 pub struct ConfigFile<'a> {
     path: &'a Path,
@@ -31,6 +32,28 @@ impl<'a> ConfigFile<'a> {
         let text = read_text(path)?;
         let config = text.parse()?;
         Ok(Self { path, config, original: text.clone(), text })
+    }
+
+    /// Reads a file, lets `edit` change it, and replaces the file atomically if the result is
+    /// valid. Returns the value of `edit`.
+    ///
+    /// The file's folder is locked meanwhile, so parallel updates wait for each other, and fail
+    /// after 10 s. `edit` must therefore wait for nothing, and must take all that it needs to know
+    /// of the file from its argument, because an earlier reading may be outdated.
+    pub fn update<T>(path: &'a Path, edit: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        // If the file is missing, the error of `load` says more than that of the lock.
+        Config::load(path)?;
+        let _lock = FolderLock::take(path)
+            .with_context(|| format!("cannot lock the folder of {}", path.display()))?;
+        let mut file = Self::read(path)?;
+        let value = edit(&mut file)?;
+        file.save()?;
+        Ok(value)
+    }
+
+    /// Returns the path by which the file was read.
+    pub fn path(&self) -> &Path {
+        self.path
     }
 
     /// Returns the configuration without the edits.
@@ -71,8 +94,8 @@ impl<'a> ConfigFile<'a> {
     }
 
     /// Replaces the file atomically, if the result is valid and the file is unchanged since it was
-    /// read.
-    pub fn save(self) -> Result<()> {
+    /// read. The lock does not ensure that: an editor ignores it, and some file systems have none.
+    fn save(self) -> Result<()> {
         self.edited_config()?;
         if self.text == self.original {
             return Ok(());

@@ -1,6 +1,6 @@
 //! `node keygen`.
 
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, symlink};
 
 use harness::{Finished, Process, Site, in_shell};
@@ -113,6 +113,65 @@ fn a_key_is_replaced_in_two_steps() {
     let stdout = site.succeeds("keygen --pid 2 --retire");
     assert_eq!(stdout[..2], ["./config.json", "next:"]);
     assert_eq!(read(), before.replace(&one, &format!("\"{new}\"")));
+}
+
+/// Runs `keygen` with this task for each of the servers at once, as a script or Ansible does.
+#[track_caller]
+fn run_in_parallel(site: &Site, pids: &[u32], task: &str) {
+    let start = |pid: &u32| site.node(&["keygen", "--pid", &pid.to_string(), task]);
+    for mut command in Vec::from_iter(pids.iter().map(start)) {
+        let finished = command.finish();
+        assert_eq!(finished.code, Some(0), "{}", finished.text());
+    }
+}
+
+#[test]
+fn parallel_commands_lose_no_change() {
+    let pids = Vec::from_iter(1..=10);
+    let site = Site::of(&pids);
+    site.succeeds("keygen --all");
+    let key = |file: String| SecretKey::load(site.path(&file)).unwrap().public_key();
+    let old_key = |pid| key(format!("server-{pid}.key"));
+    let new_key = |pid| key(format!("server-{pid}.new.key"));
+
+    run_in_parallel(&site, &pids, "--replace");
+    for &pid in &pids {
+        assert_eq!(site.config().public_keys(Pid::new(pid)), [old_key(pid), new_key(pid)]);
+    }
+    run_in_parallel(&site, &pids, "--retire");
+    for &pid in &pids {
+        assert_eq!(site.config().public_keys(Pid::new(pid)), [new_key(pid)]);
+    }
+}
+
+/// The command reaches the file through a link in another folder, which is not locked.
+#[test]
+fn a_folder_that_stays_locked_is_named_and_nothing_is_written() {
+    let site = with_keys();
+    let before = site.read("config.json");
+    let folder = File::open(site.directory()).unwrap();
+    folder.lock().unwrap();
+    let elsewhere = Site::empty();
+    symlink(site.config_file(), elsewhere.config_file()).unwrap();
+
+    let path = site.directory().canonicalize().unwrap();
+    let cause = format!("another process has kept {} locked for 10 s", path.display());
+    elsewhere.refuses("keygen --pid 1 --replace", &cause);
+    assert_eq!(site.read("config.json"), before);
+    assert!(!elsewhere.path("server-1.new.key").exists());
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_file_system_without_locks_does_not_prevent_an_edit() {
+    harness::with_system_faults(&["flock:ENOLCK:100"], || {
+        let site = Site::of(&[1]);
+        let finished = site.run("keygen --all");
+        // The fault occurs in `node`, so pass on its report to the harness.
+        eprintln!("{}", finished.stderr.join("\n"));
+        assert_eq!(finished.code, Some(0));
+        assert!(site.config().public_key(Pid::new(1)).is_some());
+    });
 }
 
 /// A directory whose name a shell would split and expand.

@@ -2,7 +2,8 @@
 //!
 //! The edit of the file is checked first, and saved only after the cluster commits the list, so a
 //! refused change leaves the file untouched. If the command is interrupted between the commit and
-//! the save, running it again edits the file.
+//! the save, running it again edits the file. Only the save locks the file's folder, so other
+//! commands can edit the file while this one waits for the cluster.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -28,7 +29,7 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
     let list = changed(&base, change)?;
     let text = config::render(&list, None)?;
     if let Some(path) = path {
-        edited_file(path, change, &list)?.edited_config()?;
+        edit(&mut ConfigFile::read(path)?, change, &list)?;
     } else if change.info().is_some() {
         warn("the cluster does not store `info`, so --info has no effect without --config");
     }
@@ -62,9 +63,12 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
 }
 
 fn change_file_only(change: &Change, path: &Path) -> Result<Outcome> {
-    let base = ServerList::try_from(&Config::load(path)?)?;
-    let list = changed(&base, change)?;
-    edited_file(path, change, &list)?.save()?;
+    let list = ConfigFile::update(path, |file| {
+        let base = ServerList::try_from(file.config())?;
+        let list = changed(&base, change)?;
+        edit(file, change, &list)?;
+        Ok(list)
+    })?;
     let text = describe(&path.display().to_string(), change.pid(), &list);
     Ok(Outcome::new(text, json!({"steps": []})))
 }
@@ -128,9 +132,8 @@ fn listed(list: &mut ServerList, pid: Pid) -> Result<&mut ListedServer> {
 fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     let Some(path) = &member.config else { return Ok(()) };
     let advice = "the cluster has the new list, but the file was not updated; repeat the command";
-    let file = edited_file(path, &member.change, list).context(advice)?;
-    let config = file.edited_config().context(advice)?;
-    file.save().context(advice)?;
+    let config =
+        ConfigFile::update(path, |file| edit(file, &member.change, list)).context(advice)?;
     if ServerList::try_from(&config)? != *list {
         warn(format_args!(
             "{0} differs from the cluster's list for other servers; `raftctl config --config {0}` prints a current file",
@@ -140,24 +143,22 @@ fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     Ok(())
 }
 
-/// Reads the file at `path`, and edits the entry of the changed server in memory so that it matches
-/// `list`. Fields that already match are left untouched. The caller decides whether to save the
-/// result.
-fn edited_file<'a>(path: &'a Path, change: &Change, list: &ServerList) -> Result<ConfigFile<'a>> {
+/// Edits the entry of the changed server in memory so that it matches `list`, and returns the
+/// resulting configuration. Fields that already match are left untouched.
+fn edit(file: &mut ConfigFile<'_>, change: &Change, list: &ServerList) -> Result<Config> {
     let pid = change.pid();
-    let mut file = ConfigFile::read(path)?;
     let in_file = ServerList::try_from(file.config())?;
     ensure!(
         in_file.cluster == list.cluster,
         "{} has another cluster name than the running cluster; check --config and -d",
-        path.display()
+        file.path().display()
     );
     let old = in_file.servers.get(&pid);
     let Some(new) = list.servers.get(&pid) else {
         if old.is_some() {
             file.remove_server(pid)?;
         }
-        return Ok(file);
+        return file.edited_config();
     };
     if old.is_none() {
         file.add_server(pid)?;
@@ -175,7 +176,7 @@ fn edited_file<'a>(path: &'a Path, change: &Change, list: &ServerList) -> Result
     if let Some(info) = config::info_with_role(pid, info, new)? {
         file.set_field(pid, "info", &info)?;
     }
-    Ok(file)
+    file.edited_config()
 }
 
 fn describe(owner: &str, pid: Pid, list: &ServerList) -> String {

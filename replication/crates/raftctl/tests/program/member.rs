@@ -20,6 +20,8 @@ fn a_server_is_added_promoted_and_removed_and_each_command_can_be_repeated() {
     let adding = site.spawn(&add);
     // The new server gets its file while the command waits for it.
     wait_until(|| site.config().pids() == [ONE, TWO]);
+    // The command holds no lock while it waits.
+    site.stdout("member promote 1 --file-only --config config.json");
     let _two = site.start(2);
     expect_end(adding, 0, "lists server 2 as a learner");
     site.expect(&add, 0, "No step is needed");
@@ -140,6 +142,45 @@ fn file_only_needs_no_server_and_keeps_all_other_bytes() {
     site.stdout("member add 2 b:2 --info [1] --file-only --config config.json");
     site.stdout("member update 2 --info [2] --file-only --config config.json");
     assert_eq!(site.read("config.json"), after);
+}
+
+#[test]
+fn parallel_edits_of_a_file_lose_no_change() {
+    let site = Site::of(&[1]);
+    let add =
+        |pid| site.spawn(&format!("member add {pid} h:{pid} --file-only --config config.json"));
+    for command in Vec::from_iter((2..=10).map(add)) {
+        expect_end(command, 0, "as a voter");
+    }
+    assert_eq!(site.config().pids().len(), 10);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn an_edit_that_waits_for_the_lock_brings_back_no_key_that_is_revoked_meanwhile() {
+    let site = Site::of(&[1]);
+    site.stdout("keygen --all");
+    site.stdout("keygen --pid 1 --replace");
+    let with_both_keys = site.read("config.json");
+    site.stdout("keygen --pid 1 --retire");
+    let with_new_key = site.read("config.json");
+    site.configure(&with_both_keys);
+
+    let path = site.directory().canonicalize().unwrap();
+    let folder = std::fs::File::open(&path).unwrap();
+    folder.lock().unwrap();
+    let update = site.spawn("member update 1 --url moved:1 --file-only --config config.json");
+    // The command opens the folder in order to lock it.
+    wait_until(|| {
+        let mut open_files =
+            std::fs::read_dir(format!("/proc/{}/fd", update.id())).unwrap().flatten();
+        open_files.any(|file| file.path().read_link().is_ok_and(|target| target == path))
+    });
+    site.configure(&with_new_key);
+    folder.unlock().unwrap();
+
+    expect_end(update, 0, "moved:1");
+    assert_eq!(site.read("config.json"), with_new_key.replace(&site.url(1), "moved:1"));
 }
 
 #[test]
