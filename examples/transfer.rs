@@ -7,6 +7,8 @@
 //!
 //! If you stop or kill either side before the copy is complete, run it again, and it continues.
 //!
+//! **Run one transfer at a time.** A receiver takes the file of whichever sender comes first.
+//!
 //! The sender asks one question for each chunk, so only one chunk is in flight. The receiver
 //! appends it to `copy.iso.part`, and answers with the offset that it needs next. The file gets its
 //! name only if it has the checksum that the original had when the sender started. It keeps the
@@ -16,7 +18,7 @@
 //! with the features `std` and `xxh3`.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, Metadata, Permissions};
+use std::fs::{self, File, Metadata, Permissions, TryLockError};
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
@@ -142,8 +144,7 @@ fn receive(config: &Config, path: &Path) -> Result<(), BoxError> {
         // A rename would also replace a file that is protected against writing.
         File::options().write(true).open(path)?;
     }
-    // Start the server before touching the part. That fails while another receiver still writes it.
-    // A later failure loses nothing, because the sender repeats its question.
+    // A failure after this start loses nothing, because the sender repeats its question.
     let (mailbox, server) = Server::start(config, RECEIVER)?;
     let asker = server.asker();
     let part_path = &path.with_added_extension("part");
@@ -190,7 +191,8 @@ fn existing_file(path: &Path) -> Result<Option<Metadata>, BoxError> {
     }
 }
 
-/// Opens or creates the incomplete copy. Refuses links, because they lead to another file.
+/// Opens or creates the incomplete copy, and locks it against other receivers. Refuses links,
+/// because they lead to another file.
 fn open_part(path: &Path) -> Result<File, BoxError> {
     let is_new = match existing_file(path)? {
         Some(part) if part.nlink() > 1 => return Err("it is a hard link".into()),
@@ -198,6 +200,16 @@ fn open_part(path: &Path) -> Result<File, BoxError> {
     };
     let part =
         File::options().read(true).append(true).create_new(is_new).mode(PRIVATE).open(path)?;
+    match part.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Err("another receiver is writing it".into()),
+        Err(TryLockError::Error(error)) => return Err(error.into()),
+    }
+    // The previous holder of the lock may have renamed the part since this process opened it.
+    let inode = part.metadata()?.ino();
+    if existing_file(path)?.is_none_or(|file| file.ino() != inode) {
+        return Err("another receiver has just completed it".into());
+    }
     part.set_permissions(Permissions::from_mode(PRIVATE))?; // in case it is not new
     Ok(part)
 }

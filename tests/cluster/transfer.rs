@@ -137,6 +137,21 @@ fn the_last_question_is_answered_again_if_it_is_repeated() {
     assert_copied(&site, [receiver], b"text");
 }
 
+/// The two receivers have different configurations, so both can listen.
+#[test]
+fn a_second_receiver_leaves_the_part_of_the_first_one_alone() {
+    let site = site_with(b"text");
+    let first = receiver(&site);
+    first.stderr.until("0 bytes are already here");
+
+    let other_site = site_with(b"another text");
+    let _other_sender = sender(&other_site);
+    let mut second = other_site.command(example("transfer"));
+    second.arg("receive").arg(site.path("copy"));
+    assert_fails(Process::spawn(&mut second), "copy.part: another receiver is writing it");
+    assert_copied(&site, [sender(&site), first], b"text");
+}
+
 #[test]
 fn a_new_copy_is_private_and_a_replaced_file_keeps_its_permissions() {
     let site = site_with(b"text");
