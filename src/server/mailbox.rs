@@ -87,8 +87,9 @@ use crate::message::Envelope;
 /// - **Send ordinary messages through `outbox_to` too,** with `try_send` or in an arm of the
 ///   `select!`. If a message does not fit into the outbox, keep it in a queue of your own. Always
 ///   keep reading the inbox, and bound your queue by limiting every server's outstanding requests.
-/// - `answer` never blocks, but `ask` does. Use [`Asker::calls`](crate::Asker::calls), or broadcast
-///   a request and note who responds, as `election` does.
+/// - `answer` never blocks, but `ask` does. Broadcast a request and note who responds, as
+///   `election` does, or use [`Asker::calls`](crate::Asker::calls). After the loop, drop the
+///   caller and read its results to their end, or you abandon the open calls without an error.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Mailbox {

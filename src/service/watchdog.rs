@@ -6,7 +6,7 @@
 //!
 //! | the stop waits for | it gives up after this long without progress |
 //! |---|---|
-//! | the application's code, its calls, and a peer that is running | never |
+//! | the application's code, the calls on which it blocks, and a peer that is running | never |
 //! | a peer that is stopping too, since two stops can block each other | [`SLOW_PEER_TIMEOUT`] |
 //! | a peer that is away, or has been back for less than `PEER_RESTART_TIME` | [`NO_PROGRESS_TIMEOUT`] |
 //! | only the goodbyes and messages with `or_return`, once the application has ended | [`NO_PROGRESS_TIMEOUT`] |

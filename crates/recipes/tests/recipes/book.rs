@@ -3,11 +3,13 @@
 use std::thread;
 
 use harness::{BOUND, Site, wait_until};
-use raft_cluster::{NoAnswer, Service, Stop};
+use raft_cluster::crossbeam_channel::TryRecvError;
+use raft_cluster::{Envelope, NoAnswer, Service, Stop};
 
+use crate::calls_calls_in_a_select_loop::forward;
 use crate::calls_many_calls_at_once::sum_of_squares;
 use crate::services_overload::serve_or_shed;
-use crate::{JOBS_JOBS, ONE, Peer, TWO, await_success};
+use crate::{JOBS_JOBS, ONE, Peer, THREE, TWO, await_success};
 
 #[test]
 fn an_overloaded_service_refuses_questions_until_only_50_wait_and_keeps_its_messages() {
@@ -89,4 +91,42 @@ fn the_sum_of_squares_names_a_number_whose_call_fails() {
     let sum = thread::spawn(move || sum_of_squares(&asker, TWO, &[7]));
     squarer.server.asker().refuse(&squarer.receive(), "unlucky").unwrap();
     assert!(sum.join().unwrap().unwrap_err().to_string().starts_with("no square of 7: "));
+}
+
+#[test]
+fn the_select_loop_completes_the_calls_that_are_open_when_its_inbox_ends() {
+    let site = Site::of(&[1, 2, 3]);
+    let source = Peer::start(&site, ONE);
+    let store = Peer::start(&site, THREE);
+    let records = Vec::from_iter((0..100).map(|number| number.to_string()));
+    for record in &records {
+        source.mailbox.outbox.send(Envelope::to(TWO, record.clone())).unwrap();
+    }
+
+    let stop = Stop::new();
+    let mut stored = Vec::new();
+    let result = Service::new(&site.config(), TWO, stop.clone()).run(|service| {
+        let store = &store;
+        let stop = &stop;
+        service.spawn(move || {
+            let asker = store.server.asker();
+            for _ in 0..80 {
+                asker.answer(&store.receive(), "stored")?;
+            }
+            let open = Vec::from_iter((0..20).map(|_| store.receive()));
+            stop.request();
+            wait_until(|| service.inbox.try_recv() == Err(TryRecvError::Disconnected));
+            for question in open {
+                asker.answer(&question, "stored")?;
+            }
+            Ok(())
+        });
+        forward(service, THREE, |record, result| {
+            assert_eq!(result.unwrap().msg, "stored");
+            stored.push(record.msg);
+        });
+        Ok(())
+    });
+    result.unwrap();
+    assert_eq!(stored, records);
 }
