@@ -1,5 +1,6 @@
 //! The recipes of the book, apart from its tutorial, its counter and its page on pipelines.
 
+use std::collections::HashMap;
 use std::thread;
 
 use harness::{BOUND, Site, wait_until};
@@ -8,6 +9,7 @@ use raft_cluster::{Envelope, NoAnswer, Service, Stop};
 
 use crate::calls_calls_in_a_select_loop::forward;
 use crate::calls_many_calls_at_once::sum_of_squares;
+use crate::calls_several_methods::{Request, serve_values};
 use crate::services_overload::serve_or_shed;
 use crate::{JOBS_JOBS, ONE, Peer, THREE, TWO, await_success};
 
@@ -58,6 +60,28 @@ fn each_server_of_the_job_adds_up_all_pids() {
     for server in ["1", "2", "3"].map(|pid| JOBS_JOBS.start_with(&site, &[pid])) {
         assert_eq!(await_success(server), ["the pids add up to 6"]);
     }
+}
+
+#[test]
+fn of_two_methods_with_the_same_fields_only_the_named_one_runs() {
+    let site = Site::of(&[1, 2]);
+    let stop = Stop::new();
+    let service = Service::new(&site.config(), ONE, stop.clone());
+    let running = thread::spawn(move || {
+        service.run(|service| {
+            serve_values(service, &mut HashMap::from([("a".to_owned(), "1".to_owned())]));
+            Ok(())
+        })
+    });
+
+    let client = Peer::start(&site, TWO);
+    let get = &Request::Get { key: "a".to_owned() };
+    let delete = &Request::Delete { key: "a".to_owned() };
+    let ask = |request| client.server.asker().ask_json::<Option<String>>(ONE, request, BOUND);
+    let answers = [get, get, delete, get].map(|request| ask(request).unwrap());
+    assert_eq!(answers.each_ref().map(Option::as_deref), [Some("1"), Some("1"), Some("1"), None]);
+    stop.request();
+    running.join().unwrap().unwrap();
 }
 
 #[test]

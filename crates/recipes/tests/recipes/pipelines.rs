@@ -1,5 +1,6 @@
 //! The programs of `docs/pipelines.md`.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::Write;
 
@@ -10,6 +11,7 @@ use crate::{
     ONE, PIPELINES_A_MIDDLE_STAGE_FILTER as FILTER,
     PIPELINES_A_MIDDLE_STAGE_SENDER as SENDER_TO_FILTER,
     PIPELINES_LIMITS_OF_THESE_PROGRAMS_SENDER as DROPPING_SENDER,
+    PIPELINES_SAVE_WHAT_IS_UNDELIVERED_RELAY as RELAY_WITH_TIMEOUT,
     PIPELINES_WITH_CALLS_RECEIVER as RECEIVER, PIPELINES_WITH_CALLS_SENDER as SENDER,
     PIPELINES_WITH_MESSAGES_RELAY as RELAY, PUBLIC_UMASK, Peer, Program, THREE, TWO,
     assert_private, await_success, stop,
@@ -78,6 +80,25 @@ fn count_records_missing_after_failed_stop() -> usize {
     let gap = saved.iter().zip(&records).take_while(|(saved, sent)| saved == sent).count();
     assert!(saved[gap..] == records[gap + missing..]);
     missing
+}
+
+#[test]
+fn a_relay_with_a_timeout_saves_its_records_behind_a_running_sink_that_takes_none() {
+    let site = Site::of(&[1, 2, 3]);
+    let mut relay = RELAY_WITH_TIMEOUT.start(&site);
+    let source = Peer::start(&site, ONE);
+    let sink = Peer::start(&site, THREE);
+    let records = overfill_relay(&source);
+    relay.signal(Signal::TERM);
+    assert_eq!(relay.finish().code, Some(1));
+
+    let file = site.read("undelivered.log");
+    let saved = HashSet::<_>::from_iter(file.lines().map(str::as_bytes));
+    let delivered = HashSet::<_>::from_iter(sink.mailbox.inbox.try_iter().map(|it| it.msg));
+    let is_missing = |record: &&[u8]| !saved.contains(record) && !delivered.contains(*record);
+    let missing = records.iter().map(String::as_bytes).filter(is_missing).count();
+    // The page says why one record can vanish.
+    assert!(missing <= 1, "{missing} records are missing");
 }
 
 fn append(site: &Site, bytes: &[u8]) {
@@ -261,7 +282,7 @@ fn a_receiver_that_starts_early_waits_for_the_last_batch_of_its_predecessor() {
     let old = RECEIVER.start(&site);
     wait_until(|| stored(&site) == "a\n");
     let new = RECEIVER.start(&site);
-    new.stderr.until("waiting for another process to release stored/");
+    new.stderr.until("waiting for another process to release stored/.lock");
     append(&site, b"b\n");
     wait_until(|| stored(&site) == "a\nb\n");
     stop(old);
@@ -295,6 +316,7 @@ fn the_receiver_refuses_files_whose_names_have_no_checksum_and_leaves_them_uncha
     assert_eq!(finished.code, Some(1));
     let cause = format!("{name} is not named after a position");
     assert!(finished.text().contains(&cause), "{}", finished.text());
+    fs::remove_file(site.path("stored/.lock")).unwrap();
     assert_eq!(fs::read_dir(site.path("stored")).unwrap().count(), 1);
     assert_eq!(site.read(name), "a\n");
 }
