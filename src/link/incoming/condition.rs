@@ -55,6 +55,7 @@ impl IncomingLink {
         let LastContact { heard_at, confirmed_at } = self.detector.actual_contact();
         ContactStatus {
             condition: self.condition(),
+            process: self.peer_process(),
             heard_at,
             confirmed_at,
             is_replaced: self.is_replaced(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::endings::{end, has_ended, start_anew, with_quiet_servers, with_quiet_servers_of};
+use super::id::ProcessId;
 use super::mistakes::{Mistake, Url};
 use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
 use super::process::Change;
@@ -382,14 +383,20 @@ fn the_job_of_a_peer_that_ended_long_ago_is_soon_named_on_both_sides() {
     });
 }
 
-/// Passes server 1 a heartbeat of an earlier process of server 2, which was of the other kind.
-/// Returns whether server 1 then believes that this process has taken the address of server 2.
-fn deliver_late_frame(world: &mut World) -> bool {
+/// A process of server 2 that has run before all processes of the world.
+const PREDECESSOR: ProcessId = 1;
+
+/// A process of server 2 that has started after all processes of the world.
+const SUCCESSOR: ProcessId = 1_000_000;
+
+/// Passes server 1 a heartbeat from a process of server 2 that is of the other kind. Returns
+/// whether server 1 then believes that this process has taken the address of server 2.
+fn hear_other_kind(world: &mut World, sender: ProcessId) -> bool {
     let header = FrameHeader {
         cluster: ClusterId::new(None, ServerKind::Job),
         from: TWO,
         to: ONE,
-        incarnation: fixtures::process(1_000),
+        incarnation: fixtures::process(sender),
         ..fixtures::header(1)
     };
     world.process(ONE).receive(Frame { header, payload: Payload::HEARTBEAT });
@@ -405,23 +412,36 @@ fn frames_of_the_other_kind_explain_a_silence_only_if_they_keep_coming() {
         Trouble::Suspended.begin(world);
         world.run_for(SILENT_CONNECTION);
         for _ in 0..8 {
-            assert!(!deliver_late_frame(world), "a burst counts");
+            assert!(!hear_other_kind(world, PREDECESSOR), "a burst counts");
         }
         world.run_for(HEARTBEAT / 2);
-        assert!(deliver_late_frame(world));
+        assert!(hear_other_kind(world, PREDECESSOR));
     });
 }
 
 #[test]
-fn frames_of_the_other_kind_explain_no_silence_that_began_after_the_first_of_them() {
+fn frames_of_an_older_process_explain_no_silence_that_began_after_the_first_of_them() {
     with_quiet_servers(|world| {
-        assert!(!deliver_late_frame(world));
+        assert!(!hear_other_kind(world, PREDECESSOR));
         world.run_for(HEARTBEAT * 2);
         Trouble::Suspended.begin(world);
         world.run_for(SILENT_CONNECTION);
         for _ in 0..20 {
-            assert!(!deliver_late_frame(world));
+            assert!(!hear_other_kind(world, PREDECESSOR));
         }
+    });
+}
+
+/// On a slow link, the last frames of a killed process can still be on their way when its successor
+/// starts.
+#[test]
+fn a_successor_of_the_other_kind_is_named_although_it_overtakes_the_last_frames_of_the_peer() {
+    with_quiet_servers(|world| {
+        assert!(!hear_other_kind(world, SUCCESSOR));
+        world.run_for(HEARTBEAT * 2);
+        Trouble::Suspended.begin(world);
+        world.run_for(SILENT_CONNECTION);
+        assert!(hear_other_kind(world, SUCCESSOR));
     });
 }
 
