@@ -432,6 +432,17 @@ fn frames_of_an_older_process_explain_no_silence_that_began_after_the_first_of_t
     });
 }
 
+#[test]
+fn successors_of_the_other_kind_are_named_although_each_crashes_after_its_first_frame() {
+    with_quiet_servers(|world| {
+        Trouble::Suspended.begin(world);
+        world.run_for(SILENT_CONNECTION);
+        assert!(!hear_other_kind(world, SUCCESSOR));
+        world.run_for(HEARTBEAT);
+        assert!(hear_other_kind(world, SUCCESSOR + 1));
+    });
+}
+
 /// On a slow link, the last frames of a killed process can still be on their way when its successor
 /// starts.
 #[test]
