@@ -31,8 +31,8 @@ impl FolderLock {
         while let Err(TryLockError::WouldBlock) = folder.try_lock() {
             ensure!(
                 Instant::now() < deadline,
-                "another process has kept {} locked for {} s; try again once it has ended, or move \
-                 the file to another folder",
+                "other processes have kept {} locked for {} s; try again once they have ended, or \
+                 move the file to another folder",
                 path.display(),
                 TIMEOUT.as_secs()
             );

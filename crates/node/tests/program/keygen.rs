@@ -155,7 +155,7 @@ fn a_folder_that_stays_locked_is_named_and_nothing_is_written() {
     symlink(site.config_file(), elsewhere.config_file()).unwrap();
 
     let path = site.directory().canonicalize().unwrap();
-    let cause = format!("another process has kept {} locked for 10 s", path.display());
+    let cause = format!("other processes have kept {} locked for 10 s", path.display());
     elsewhere.refuses("keygen --pid 1 --replace", &cause);
     assert_eq!(site.read("config.json"), before);
     assert!(!elsewhere.path("server-1.new.key").exists());
