@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use raft_keygen::ConfigFile;
+use raft_keygen::{ConfigFile, quote, this_program};
 use raft_replica::admin::{ListedServer, ServerList};
 use raft_replica::{Config, Pid};
 use serde_json::json;
@@ -41,18 +41,18 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
 
     if *no_wait {
         change::begin(&client, &base, &text)?;
-        save_file(member, &list)?;
+        save_file(args, member, &list)?;
     } else if matches!(change, Change::Add { .. }) {
         // Save the file before waiting. The change completes only after the new server has started,
         // and that server needs the updated file in order to start.
         change::begin(&client, &base, &text)?;
-        save_file(member, &list)?;
+        save_file(args, member, &list)?;
         change::complete(args, &list, &text, &plan)?;
     } else {
         // Begin the change and wait for it in a single request. If the server that we talk to is
         // the one being removed, it would not answer a second request.
         change::complete(args, &base, &text, &plan)?;
-        save_file(member, &list)?;
+        save_file(args, member, &list)?;
     }
 
     let mut text = describe("The cluster", change.pid(), &list);
@@ -129,21 +129,25 @@ fn listed(list: &mut ServerList, pid: Pid) -> Result<&mut ListedServer> {
 
 /// Applies the change to the file given with `--config`, if any, and saves it. The file is read
 /// afresh, because someone may have edited it while the membership change was running.
-fn save_file(member: &Member, list: &ServerList) -> Result<()> {
+fn save_file(args: &Args, member: &Member, list: &ServerList) -> Result<()> {
     let Some(path) = &member.config else { return Ok(()) };
     let advice = "the cluster has the new list, but the file was not updated; repeat the command";
     let config =
         ConfigFile::update(path, |file| edit(file, &member.change, list)).context(advice)?;
     if ServerList::try_from(&config)? != *list {
+        // Either side may be the outdated one, so only the operator can decide which must change.
         warn(format_args!(
-            "{0} differs from the cluster's list for other servers; `raftctl config --config {0}` prints a current file",
-            path.display()
+            "{} differs from the cluster's list; `{} -d {} reconfigure {} --dry-run` shows how",
+            path.display(),
+            this_program(),
+            quote(args.directory()?),
+            quote(path),
         ));
     }
     Ok(())
 }
 
-/// Edits the entry of the changed server in memory so that it matches `list`, and returns the
+/// Makes the change in the file's text in memory, with the values from `list`, and returns the
 /// resulting configuration. Fields that already match are left untouched.
 fn edit(file: &mut ConfigFile<'_>, change: &Change, list: &ServerList) -> Result<Config> {
     let pid = change.pid();
@@ -154,15 +158,19 @@ fn edit(file: &mut ConfigFile<'_>, change: &Change, list: &ServerList) -> Result
         file.path().display()
     );
     let old = in_file.servers.get(&pid);
-    let Some(new) = list.servers.get(&pid) else {
+    let Some(listed) = list.servers.get(&pid) else {
         if old.is_some() {
             file.remove_server(pid)?;
         }
         return file.edited_config();
     };
-    if old.is_none() {
-        file.add_server(pid)?;
-    }
+    let new = match old {
+        Some(old) => with_named_fields(old, change, listed)?,
+        None => {
+            file.add_server(pid)?;
+            listed.clone()
+        }
+    };
     if old.is_none_or(|old| old.url != new.url) {
         let url = change.url().unwrap_or(&new.url);
         file.set_field(pid, "url", &json!(url).to_string())?;
@@ -173,10 +181,40 @@ fn edit(file: &mut ConfigFile<'_>, change: &Change, list: &ServerList) -> Result
         file.set_field(pid, "public_key", &keys)?;
     }
     let info = change.info().or(file.field(pid, "info"));
-    if let Some(info) = config::info_with_role(pid, info, new)? {
+    if let Some(info) = config::info_with_role(pid, info, &new)? {
         file.set_field(pid, "info", &info)?;
     }
     file.edited_config()
+}
+
+/// Returns a server's entry in the file, with the fields that `change` names taken from `listed`.
+///
+/// The other fields must stay, because the file can be ahead of the cluster. Between
+/// `keygen --retire` and `reconfigure`, for example, the cluster still lists the retired key.
+fn with_named_fields(
+    in_file: &ListedServer,
+    change: &Change,
+    listed: &ListedServer,
+) -> Result<ListedServer> {
+    let mut server = in_file.clone();
+    match change {
+        Change::Add { .. } | Change::Remove { .. } => server.clone_from(listed),
+        Change::Promote { .. } => server.voter = listed.voter,
+        Change::Update { pid, url, add_key, key, info } => {
+            if url.is_some() {
+                server.url.clone_from(&listed.url);
+            }
+            // A repeated `--add-key` must not bring back a key that was retired in the meantime.
+            let adds_key = add_key.is_some_and(|key| !in_file.keys.contains(&key.to_string()));
+            if adds_key || key.is_some() {
+                server.keys.clone_from(&listed.keys);
+            }
+            if config::stated_role(*pid, info.as_deref())?.is_some() {
+                server.voter = listed.voter;
+            }
+        }
+    }
+    Ok(server)
 }
 
 fn describe(owner: &str, pid: Pid, list: &ServerList) -> String {

@@ -1,6 +1,6 @@
 //! `member` and `config`.
 
-use harness::{Site, wait_until};
+use harness::{Process, Site, wait_until};
 use raft_replica::{Config, Pid};
 use serde_json::json;
 
@@ -245,4 +245,81 @@ fn member_update_rotates_a_key_and_member_add_needs_one() {
     site.stdout(&format!("{add} --key {}", key));
     let _two = site.start(2);
     site.until("-d 2 ready", 0, "yes");
+}
+
+#[test]
+fn a_change_between_the_steps_of_a_rotation_drops_no_new_key_and_brings_back_no_retired_one() {
+    let site = Site::of(&[1]);
+    site.stdout("keygen --all");
+    let servers = site.start_all();
+    let old = site.config().public_key(ONE).unwrap();
+    site.stdout("keygen --pid 1 --replace");
+    let new = site.config().public_keys(ONE)[1];
+    let changes = [
+        "promote 1".to_owned(),
+        r#"update 1 --info {"rack":7}"#.to_owned(),
+        format!("update 1 --url {}", site.url(1)),
+    ];
+    let warning = "warning: config.json differs from the cluster's list";
+    for change in &changes {
+        site.expect(&format!("-d 1 member {change} --config config.json"), 0, warning);
+        assert_eq!(site.config().public_keys(ONE), [old, new], "{change}");
+    }
+    site.expect("-d 1 reconfigure config.json", 0, &format!("done: accept the key {new}"));
+
+    drop(servers);
+    std::fs::rename(site.path("server-1.new.key"), site.key_file(1)).unwrap();
+    let _servers = site.start_all();
+    site.stdout("keygen --pid 1 --retire");
+    let repeated_addition = format!("update 1 --add-key {new}");
+    for change in changes.iter().chain([&repeated_addition]) {
+        site.expect(&format!("-d 1 member {change} --config config.json"), 0, warning);
+        assert_eq!(site.config().public_keys(ONE), [new], "{change}");
+    }
+    site.expect("-d 1 reconfigure config.json", 0, &format!("done: revoke the key {old}"));
+}
+
+#[test]
+fn an_update_or_promotion_takes_only_the_named_fields_from_the_cluster() {
+    let site = Site::of(&[1]);
+    let _servers = site.start_all();
+    let url = site.url(1);
+    let ahead = r#"{"object": {"total": 2, "Servers": [
+        {"mypid": 1, "url": "ipc:///moved", "info": {"voter": false}},
+        {"mypid": 2, "url": "ipc:///added"}]}}"#;
+    for (change, expected_url, expected_info) in [
+        (r#"update 1 --info {"a":1}"#, "ipc:///moved", json!({"a": 1, "voter": false})),
+        (r#"update 1 --info {"voter":true}"#, "ipc:///moved", json!({"voter": true})),
+        (&format!("update 1 --url {url}"), &url, json!({"voter": false})),
+        ("promote 1", "ipc:///moved", json!({"voter": true})),
+    ] {
+        site.configure(ahead);
+        site.stdout(&format!("-d 1 member {change} --config config.json"));
+        assert_eq!(site.config().url(ONE), Some(expected_url), "{change}");
+        assert_eq!(site.config().info(ONE), Some(&expected_info), "{change}");
+    }
+}
+
+#[test]
+fn a_file_that_lacks_the_updated_server_gets_its_whole_entry() {
+    let site = Site::of(&[1]);
+    let _servers = site.start_all();
+    site.stdout(&format!("-d 1 member add 2 {} --learner --no-wait", site.url(2)));
+    site.stdout(r#"-d 1 member update 2 --info {"a":1} --no-wait --config config.json"#);
+    assert_eq!(site.config().url(TWO), Some(site.url(2).as_str()));
+    assert_eq!(site.config().info(TWO), Some(&json!({"a": 1, "voter": false})));
+}
+
+#[test]
+fn the_warning_about_a_differing_file_names_a_command_that_shows_the_difference() {
+    let site = Site::of(&[1]);
+    let servers = site.start_all();
+    site.list(&[1, 2]);
+    let finished = site.spawn("-d 1 member promote 1 --config config.json").finish();
+    let warning = finished.stderr.last().unwrap();
+    let advice = warning.split('`').nth(1).unwrap();
+
+    let shown = Process::spawn(site.command("sh").args(["-c", advice])).finish();
+    assert!(shown.text().contains("add server 2"), "{advice}: {shown:#?}");
+    assert_eq!(servers[0].status().target, [ONE]);
 }
