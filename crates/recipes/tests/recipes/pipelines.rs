@@ -274,13 +274,14 @@ fn a_sender_that_drops_whole_batches_goes_on_with_the_later_lines() {
     stop_all_at_once(processes);
 }
 
-#[test]
-fn a_receiver_that_starts_early_waits_for_the_last_batch_of_its_predecessor() {
+/// Starts a second receiver after `clean_up`, and checks that it waits until the first has exited.
+fn assert_early_receiver_waits(clean_up: fn(&Site)) {
     let site = Site::of(&[1, 2, 3]);
     append(&site, b"a\n");
     let sender = SENDER.start(&site);
     let old = RECEIVER.start(&site);
     wait_until(|| stored(&site) == "a\n");
+    clean_up(&site);
     let new = RECEIVER.start(&site);
     new.stderr.until("waiting for another process to release stored/.lock");
     append(&site, b"b\n");
@@ -291,6 +292,33 @@ fn a_receiver_that_starts_early_waits_for_the_last_batch_of_its_predecessor() {
     wait_until(|| stored(&site).ends_with("c\n"));
     stop_all_at_once(vec![sender, new]);
     assert_eq!(stored(&site), "a\nb\nc\n");
+}
+
+#[test]
+fn a_receiver_that_starts_early_waits_for_the_last_batch_of_its_predecessor() {
+    assert_early_receiver_waits(|_| {});
+}
+
+#[test]
+fn a_receiver_waits_for_its_predecessor_although_a_cleanup_has_deleted_the_lock_file() {
+    assert_early_receiver_waits(|site| fs::remove_file(site.path("stored/.lock")).unwrap());
+}
+
+/// That is all that a receiver on another machine holds, if the folder is on NFS.
+#[test]
+fn a_receiver_waits_for_a_process_that_locks_only_the_file() {
+    let site = Site::of(&[1, 2, 3]);
+    append(&site, b"a\n");
+    fs::create_dir(site.path("stored")).unwrap();
+    let lock = File::create(site.path("stored/.lock")).unwrap();
+    lock.lock().unwrap();
+    let receiver = RECEIVER.start(&site);
+    receiver.stderr.until("waiting for another process to release stored/.lock");
+
+    lock.unlock().unwrap();
+    let sender = SENDER.start(&site);
+    wait_until(|| stored(&site) == "a\n");
+    stop_all_at_once(vec![sender, receiver]);
 }
 
 #[test]
