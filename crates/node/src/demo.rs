@@ -17,7 +17,7 @@ use raft_cluster::Pid;
 use self::cluster::{Cluster, PIDS};
 use self::relay::BYTES_BEFORE_CUT;
 use crate::console::{Exit, Stdout, has_colors, list, warn};
-use crate::signals::{self, Trigger};
+use crate::signals::{self, HangupCatcher, Trigger};
 
 const SENDER: Pid = Pid::new(1);
 const VICTIM: Pid = Pid::new(3);
@@ -37,10 +37,10 @@ const PAUSE: Duration = Duration::from_millis(1100);
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Runs the demo. It succeeds if every message arrives as guaranteed.
-pub fn run() -> Result<Exit> {
+pub fn run(hangups: HangupCatcher) -> Result<Exit> {
     let interrupt = Trigger::new();
     // There are no files to reload, so SIGHUP also ends the demo.
-    signals::watch(interrupt.clone(), interrupt.clone(), LINGER)?;
+    signals::watch(hangups, interrupt.clone(), interrupt.clone(), LINGER)?;
     let cluster = Cluster::new(interrupt.clone())?;
     let mut screen = Screen { stdout: Stdout::default(), started: Instant::now(), interrupt };
     let exit = match play(cluster, &mut screen) {

@@ -26,6 +26,7 @@ use raft_terminal::STDERR;
 
 use crate::args::{Args, Mode};
 use crate::console::{Exit, warn};
+use crate::signals::HangupCatcher;
 
 fn main() -> ExitCode {
     let exit = match Args::from_command_line() {
@@ -47,14 +48,14 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<Exit> {
-    raft_terminal::survive_sighup().context("cannot handle SIGHUP")?;
+    let hangups = HangupCatcher::new().context("cannot handle SIGHUP")?;
     STDERR.start().context("cannot start a thread")?;
     raft_terminal::print_panics();
     log::start(args.log)?;
     match args.mode() {
-        Mode::Server(pid) => server::run(args, pid),
-        Mode::All => supervisor::run(args),
-        Mode::Demo => demo::run(),
+        Mode::Server(pid) => server::run(args, pid, hangups),
+        Mode::All => supervisor::run(args, hangups),
+        Mode::Demo => demo::run(hangups),
         Mode::Keygen(keygen) => {
             raft_keygen::run(keygen, &raft_keygen::this_program(), key_advice)?;
             Ok(Exit::Success)

@@ -16,8 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Envelope, FinalReport, Loss, LossError, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError,
-    Server, StartError,
+    Envelope, FinalReport, Loss, LossError, Mailbox, Monitor, PeerChanges, Pid, Server, StartError,
 };
 
 use self::files::{Files, Settings};
@@ -28,7 +27,7 @@ use crate::args::Args;
 use crate::command::Command;
 use crate::console::{Exit, list, warn};
 use crate::input::{Reader, split_pid};
-use crate::signals::{self, Trigger};
+use crate::signals::{self, HangupCatcher, Trigger};
 use crate::threads::Reserved;
 
 const HINT: &str = "a line typed goes to all, `@3 text` to server 3";
@@ -36,14 +35,15 @@ const HINT: &str = "a line typed goes to all, `@3 text` to server 3";
 /// Even with `--linger 0`, the main thread needs a moment to take the rest of the inbox.
 const MIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
+pub fn run(args: &Args, pid: Pid, hangups: HangupCatcher) -> Result<Exit> {
     let files = Files::new(args, pid);
     let settings = files.load()?;
     let finish = Trigger::new();
     let shutdown = Trigger::new();
     let reload = Trigger::new();
     let inbox_end = Trigger::new();
-    let interruption = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
+    let ending_begun = Trigger::new();
+    let interruption = signals::watch(hangups, shutdown.clone(), reload.clone(), args.linger)?;
 
     let reloads = files.watch(&settings, reload.clone())?;
     let metrics = args.metrics.map(MetricsServer::bind).transpose()?;
@@ -81,12 +81,19 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
         let finish = finish.clone();
         let shutdown = shutdown.clone();
         let inbox_end = inbox_end.clone();
-        move || match control(&server, &finish, &shutdown, &reloads, &sender) {
-            Ending::Finish => server.finish(),
-            Ending::Shutdown => stop(server, &inbox_end, timeout),
+        let ending_begun = ending_begun.clone();
+        let reloads = reloads.clone();
+        move || {
+            let ending = control(&server, &finish, &shutdown, &reloads, &sender);
+            ending_begun.fire();
+            match ending {
+                Ending::Finish => server.finish(),
+                Ending::Shutdown => stop(server, &inbox_end, timeout),
+            }
         }
     });
 
+    let mut late_reloads = never();
     loop {
         if printer.has_failed() {
             shutdown.fire();
@@ -107,6 +114,15 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
             recv(results) -> result => match result {
                 Ok(result) => printer.reconfigured(&result),
                 Err(_) => break,
+            },
+            // The control thread takes no more reloads, and a slow peer can delay the end for long.
+            recv(ending_begun.fired()) -> _ => late_reloads = reloads.clone(),
+            recv(late_reloads) -> reload => match reload {
+                Ok(_) => {
+                    let error = anyhow!("server {pid} is ending, so it cannot reload");
+                    printer.reconfigured(&Err(error));
+                }
+                Err(_) => late_reloads = never(),
             },
             // The control thread may be blocked in `Server::finish`, which only a drain can bound.
             recv(interruption.fired()) -> _ => drainer.drain(timeout),
@@ -228,14 +244,7 @@ fn control(
             recv(reloads) -> settings => settings,
         };
         let Ok(settings) = settings else { break };
-        let result = match settings {
-            Ok(settings) => match reconfigure(settings) {
-                Ok(changes) => Ok(changes),
-                Err(ReconfigureError::Ended) => return Ending::Finish,
-                Err(error) => Err(error.into()),
-            },
-            Err(error) => Err(error),
-        };
+        let result = settings.and_then(|settings| Ok(reconfigure(settings)?));
         if results.send(result).is_err() {
             break;
         }

@@ -1,11 +1,13 @@
 //! SIGHUP and `--watch-config`: a server reads its files again.
 
 use std::fs;
+use std::io::Write;
 use std::os::unix::fs::symlink;
 
-use harness::{Finished, Signal, Site, configuration};
+use harness::{BOUND, Finished, Process, Signal, Site, configuration};
+use raft_cluster::{Pid, Server};
 
-use crate::support::{RunNode, Terminal, supervised};
+use crate::support::{RunNode, Terminal, start_with_hanging_read, supervised};
 
 /// Makes the server reload its files, and waits until it reports these changes.
 fn reload(server: &Terminal, changes: &str) {
@@ -162,4 +164,49 @@ fn the_error_for_turning_tls_on_says_to_stop_all_servers() {
     site.succeeds("keygen --all");
     server.node.signal(Signal::HUP);
     await_error(&server, "stop the traffic and wait until it has arrived, stop all servers");
+}
+
+#[test]
+fn a_server_that_waits_for_a_slow_peer_at_its_end_says_that_it_does_not_reload() {
+    for is_watching in [false, true] {
+        let site = Site::of(&[1, 2]);
+        let peer = Server::builder(&site.config(), Pid::new(2)).inbox_capacity(0);
+        let (mailbox, _peer) = peer.peer_timeout(BOUND).start().unwrap();
+        let mut command = site.node_command(&["--pid=1", "--json", "--linger=60"]);
+        if is_watching {
+            command.arg("--watch-config");
+        }
+        // The server begins to finish when its inbox ends, which is at once.
+        let mut server = Process::spawn(command.arg("--idle-timeout=0"));
+        server.stdout.until(r#""event":"stalled""#);
+
+        for pids in [[1, 3], [1, 4]] {
+            site.list(&pids);
+            if !is_watching {
+                server.signal(Signal::HUP);
+            }
+            let line = server.stdout.until("configured").pop().unwrap();
+            let start = r#"{"event":"not_reconfigured","pid":1,"error":"server 1 is ending"#;
+            assert!(line.starts_with(start), "{line}");
+            server.stderr.until("server 1 is ending, so it cannot reload; nothing was changed");
+        }
+        assert_eq!(mailbox.inbox.recv_timeout(BOUND).unwrap().msg, "hello there");
+        assert_eq!(server.finish().code, Some(0));
+    }
+}
+
+#[test]
+fn a_sighup_during_the_first_read_causes_a_reload() {
+    // The children of `--all` read the file later, so they already start with the new one.
+    for (mode, changes) in [("--pid=1", "added 3"), ("--all", "nothing has changed")] {
+        let site = Site::of(&[1, 2]);
+        let old = site.read("config.json");
+        let mut command = site.node_command(&[mode, "--stay"]);
+        let (node, mut fifo) = start_with_hanging_read(&site, &mut command);
+        site.list(&[1, 2, 3]);
+        node.signal(Signal::HUP);
+        fifo.write_all(old.as_bytes()).unwrap();
+        drop(fifo);
+        node.stdout.until(&format!("server 1 has read its configuration again: {changes}"));
+    }
 }

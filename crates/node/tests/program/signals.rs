@@ -1,13 +1,13 @@
 //! Signals to one server, and to the program that writes its input.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use harness::{BOUND, Finished, Process, Signal, Site};
 use raft_cluster::{Pid, Server};
 
-use crate::support::RunNode;
+use crate::support::{RunNode, start_with_hanging_read};
 
 #[test]
 fn an_interrupted_server_reports_what_was_not_delivered() {
@@ -53,6 +53,16 @@ fn a_further_interrupt_ends_at_once_but_not_within_a_second_of_the_first() {
     server.interrupt_until_exit();
     assert!(began.elapsed() >= Duration::from_secs(1));
     assert_eq!(server.finish().code, Some(130));
+}
+
+#[test]
+fn ctrl_c_ends_a_node_whose_first_read_hangs() {
+    for mode in ["--pid=1", "--all"] {
+        let site = Site::of(&[1, 2]);
+        let (mut node, _fifo) = start_with_hanging_read(&site, &mut site.node_command(&[mode]));
+        node.signal(Signal::INT);
+        assert_eq!(node.finish().code, None);
+    }
 }
 
 #[test]
@@ -127,6 +137,25 @@ fn a_line_that_a_hangup_may_have_cut_is_not_sent_and_is_an_error() {
     let finished = cut_a_line(Signal::HUP);
     assert_eq!(finished.code, Some(1), "{finished:?}");
     assert!(finished.text().contains("its last line has no line end"), "{finished:?}");
+}
+
+#[test]
+fn a_hangup_during_the_first_read_may_have_cut_a_line_too() {
+    let site = Site::of(&[1]);
+    let config = site.read("config.json");
+    let (input, mut writer) = io::pipe().unwrap();
+    let mut command = site.node_command(&["--pid=1", "--stdin", "--stay"]);
+    let (mut node, mut fifo) = start_with_hanging_read(&site, command.stdin(input));
+    writer.write_all(b"pay 10").unwrap();
+    node.signal(Signal::HUP);
+    drop(writer);
+    site.configure(&config);
+    fifo.write_all(config.as_bytes()).unwrap();
+    drop(fifo);
+
+    node.stderr.until("its last line has no line end");
+    node.signal(Signal::TERM);
+    assert_eq!(node.finish().code, Some(1));
 }
 
 #[test]

@@ -2,12 +2,13 @@
 
 mod terminal;
 
+use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use harness::{BOUND, Finished, Process, Site};
+use harness::{BOUND, Finished, Process, Site, within_bound};
 
 pub(crate) use self::terminal::Terminal;
 
@@ -70,6 +71,17 @@ pub(crate) fn supervised() -> (Site, Process) {
         node.stdout.until("hello there");
     }
     (site, node)
+}
+
+/// Starts `node` with a FIFO as its configuration, and waits until it has opened that. Its read
+/// hangs until the returned file is closed.
+pub(crate) fn start_with_hanging_read(site: &Site, node: &mut Command) -> (Process, File) {
+    let path = site.config_file();
+    fs::remove_file(&path).unwrap();
+    assert!(site.command("mkfifo").arg(&path).status().unwrap().success());
+    let node = Process::spawn(node);
+    let fifo = within_bound("node opens its configuration", || File::create(path).unwrap());
+    (node, fifo)
 }
 
 /// Waits until the process at the other end exits.
