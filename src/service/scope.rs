@@ -233,6 +233,9 @@ impl<'scope> Scope<'scope, '_> {
     /// A regular call may have just begun when the closure returns. The last call still follows it,
     /// so the stop can take as long as two calls.
     ///
+    /// The last call also follows a save in the closure. So if `work` changes your state, it must
+    /// save the state too, and both must hold the state's `Mutex` while they save.
+    ///
     /// ```no_run
     /// use std::sync::atomic::{AtomicU64, Ordering};
     /// use std::time::Duration;

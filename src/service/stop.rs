@@ -8,9 +8,10 @@ use crate::service::latch::Latch;
 
 /// Tells a [`Service`](crate::Service) when to stop.
 ///
-/// A service also requests its stop itself, when it fails or its closure returns. All clones of a
-/// `Stop` share their state, so services that hold clones of it stop together. A request cannot be
-/// taken back, so a service that you start afterwards needs a new stop.
+/// A running service also requests its stop itself, when it fails or its closure returns. All
+/// clones of a `Stop` share their state, so that request stops every service that holds one. A
+/// failed start requests no stop. A request cannot be taken back, so a service that you start
+/// afterwards needs a new stop.
 #[derive(Clone, Default)]
 pub struct Stop {
     pub(super) requested: Arc<Latch>,

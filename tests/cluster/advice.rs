@@ -1,6 +1,7 @@
 //! Follows the advice of the documentation, in the situations in which a mistake in it would go
 //! unnoticed. Each test names the place of its advice.
 
+mod calls;
 mod registration;
 mod repeats;
 mod saving;
