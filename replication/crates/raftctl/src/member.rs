@@ -49,8 +49,8 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
         save_file(args, member, &list)?;
         change::complete(args, &list, &text, &plan)?;
     } else {
-        // Begin the change and wait for it in a single request. If the server that we talk to is
-        // the one being removed, it would not answer a second request.
+        // Begin the change and wait for it in a single request. If we talk to a leader that is
+        // being removed, it would not answer a second request.
         change::complete(args, &base, &text, &plan)?;
         save_file(args, member, &list)?;
     }
@@ -198,15 +198,22 @@ fn with_named_fields(
 ) -> Result<ListedServer> {
     let mut server = in_file.clone();
     match change {
-        Change::Add { .. } | Change::Remove { .. } => server.clone_from(listed),
+        Change::Add { .. } | Change::Remove { .. } => {
+            server.clone_from(listed);
+            // An addition may be repeated after `keygen --replace` has added a second key.
+            if in_file.keys.is_superset(&listed.keys) && !listed.keys.is_empty() {
+                server.keys.clone_from(&in_file.keys);
+            }
+        }
         Change::Promote { .. } => server.voter = listed.voter,
         Change::Update { pid, url, add_key, key, info } => {
             if url.is_some() {
                 server.url.clone_from(&listed.url);
             }
-            // A repeated `--add-key` must not bring back a key that was retired in the meantime.
-            let adds_key = add_key.is_some_and(|key| !in_file.keys.contains(&key.to_string()));
-            if adds_key || key.is_some() {
+            if let Some(key) = add_key {
+                server.keys.insert(key.to_string());
+            }
+            if key.is_some() {
                 server.keys.clone_from(&listed.keys);
             }
             if config::stated_role(*pid, info.as_deref())?.is_some() {

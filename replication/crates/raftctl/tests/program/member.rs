@@ -1,7 +1,7 @@
 //! `member` and `config`.
 
 use harness::{Process, Site, wait_until};
-use raft_replica::{Config, Pid};
+use raft_replica::{Config, Pid, PublicKey};
 use serde_json::json;
 
 use crate::support::{Operate, expect_end};
@@ -322,4 +322,28 @@ fn the_warning_about_a_differing_file_names_a_command_that_shows_the_difference(
     let shown = Process::spawn(site.command("sh").args(["-c", advice])).finish();
     assert!(shown.text().contains("add server 2"), "{advice}: {shown:#?}");
     assert_eq!(servers[0].status().target, [ONE]);
+}
+
+#[test]
+fn adding_a_key_or_repeating_an_addition_keeps_the_keys_of_the_file() {
+    let site = Site::of(&[1]);
+    site.stdout("keygen --all");
+    let _servers = site.start_all();
+    let member = |change: &str| format!("-d 1 member {change} --no-wait --config config.json");
+    let old: PublicKey = site.stdout("keygen --out server-2.key").parse().unwrap();
+    let add = member(&format!("add 2 {} --learner --key {old}", site.url(2)));
+    site.stdout(&add);
+    site.stdout("keygen --pid 2 --replace");
+    let new = site.config().public_keys(TWO)[1];
+    site.expect(&add, 0, "differs from the cluster's list");
+    assert_eq!(site.config().public_keys(TWO), [old, new]);
+
+    let other: PublicKey = site.stdout("keygen --out other.key").parse().unwrap();
+    let add_key = member(&format!("update 2 --add-key {other}"));
+    site.expect(&add_key, 1, "3 keys");
+    assert_eq!(site.config().public_keys(TWO), [old, new]);
+
+    site.stdout("keygen --pid 2 --retire");
+    site.expect(&add_key, 0, "differs from the cluster's list");
+    assert_eq!(site.config().public_keys(TWO), [new, other]);
 }
