@@ -147,8 +147,8 @@ impl<K> fmt::Debug for Caller<K> {
 /// This dereferences to a [`Receiver`], so it has the same methods, and fits into `select!`. The
 /// channel ends once the caller and its clones are dropped, and all their calls have ended. No stop
 /// waits for open calls by itself. So after a `select!` loop, **drop the caller, and read the
-/// results to their end,** as `docs/calls.md` shows. If a service's timer or event handler holds a
-/// clone of the caller, read them in [`Scope::spawn`](crate::Scope::spawn), or the stop hangs.
+/// results to their end,** as `docs/calls.md` shows. That page also says how to keep a clone of the
+/// caller from blocking a service's stop.
 ///
 /// Dropping this value and its clones abandons the calls, unless you [`detach`](Self::detach) them.
 /// A question that has not left its outbox is then never sent, and `Caller::start` does nothing any
