@@ -2,10 +2,14 @@
 
 use std::io::{self, Write};
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use harness::{BOUND, Finished, Process, Signal, Site};
 use raft_cluster::{Pid, Server};
+use signal_hook::consts::SIGINT;
+use signal_hook::flag;
 
 use crate::support::{RunNode, start_with_hanging_read};
 
@@ -57,6 +61,9 @@ fn a_further_interrupt_ends_at_once_but_not_within_a_second_of_the_first() {
 
 #[test]
 fn ctrl_c_ends_a_node_whose_first_read_hangs() {
+    // A script's background jobs ignore SIGINT, and `node` would inherit that from this test. A
+    // handler is not inherited, so install one that acts like the default.
+    flag::register_conditional_default(SIGINT, Arc::new(AtomicBool::new(true))).unwrap();
     for mode in ["--pid=1", "--all"] {
         let site = Site::of(&[1, 2]);
         let (mut node, _fifo) = start_with_hanging_read(&site, &mut site.node_command(&[mode]));
